@@ -27,6 +27,8 @@ from node.dlog.records import PAYLOAD_BYTES_MAX, RECORDS_MAX, TIME_ZERO, Origin,
 from wal.checksum import crc32c
 
 _FORMAT_AT: Final = 16
+_CODEC_AT: Final = Format.ATTRIBUTES_OFFSET + 1
+"""The low byte of the attributes."""
 _OPENERS: Final[dict[int, Callable[[io.BytesIO], Any]]] = {
     Format.CODEC_GZIP: gzip.open,
     Format.CODEC_LZ4: lz4.frame.open,
@@ -71,6 +73,13 @@ class Header(NamedTuple):
         if self.sequence < 0:
             raise CodeError(errors.InvalidRecordError, "a producer id needs a sequence number")
         return Origin(*holder, self.sequence)
+
+
+def is_compressed(encoded: bytes | None) -> bool:
+    """Tell whether the header of a batch names a codec. The batch may be malformed."""
+    if encoded is None or len(encoded) <= _CODEC_AT:
+        return False
+    return bool(encoded[_CODEC_AT] & Format.CODEC_MASK)
 
 
 def decode_batch(encoded: bytes | None) -> tuple[Header, list[Record]]:

@@ -34,7 +34,7 @@ from cluster.client.dlog.transactions import Holder, producer_of
 from cluster.client.types import ClientError
 from cluster.services.kafka import configs
 from cluster.services.kafka.backlog import Backlogs
-from cluster.services.kafka.batches import Header, decode_batch
+from cluster.services.kafka.batches import Header, decode_batch, is_compressed
 from cluster.services.kafka.encoding import encoded_size
 from cluster.services.kafka.leaders import Leaders
 from cluster.services.kafka.redirects import redirect
@@ -147,6 +147,16 @@ class Records:
         self._leaders = Leaders(admin.session, topics)
         self._pipelines: dict[tuple[str, int], _Pipeline] = {}
         """By topic and partition. They belong to the thread of the session."""
+
+    def may_block(self, request: Any) -> bool:
+        """Tell whether `begin` may take long for a small request: it must decompress, or ask the cluster."""
+        for topic in request.topic_data:
+            for part in topic.partition_data:
+                if is_compressed(part.records):
+                    return True
+                if not self._topics.is_known_writable(topic.name, part.index):
+                    return True
+        return False
 
     def begin(self, request: Any, error_code: int = 0, *, in_part: bool = False) -> Future[Fields]:
         """Decode a request, and store it after the earlier ones.

@@ -1,7 +1,8 @@
 """The server behind one Kafka gateway.
 
 As in Kafka, a connection has one request in work at a time. A thread does that work, so it may wait.
-Only Produce is read ahead, so that a producer does not wait for each sync in turn.
+Only Produce is read ahead, so that a producer does not wait for each sync in turn. A small Produce usually
+needs no thread.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ from cluster.services.kafka.records import EARLY, NEWEST_VERSION, OLDEST_VERSION
 from cluster.services.kafka.requests import Broker, Connection, Description
 from cluster.services.kafka.wire import Fields, framed
 from node.console import say
-from node.limits import MIB
+from node.limits import KIB, MIB
 from node.process.memory import keep_freed_memory
 
 REQUEST_BYTES_MAX: Final = 100 * MIB
@@ -68,6 +69,8 @@ _REFUSING: Final = "fail", "fail-part", "apply-late"
 """The effects that answer with an error, instead of applying the request now."""
 _AFTER_LATE_WRITES: Final = *KAFKA_WRITES, "JoinGroup", "LeaveGroup"
 """A coordinator has accepted a late commit already, so a later change of the group must not refuse it."""
+_SMALL_PRODUCE_BYTES_MAX: Final = 4 * KIB
+"""The event loop decodes such a request itself, because handing it to a thread costs more than decoding it."""
 _DRAIN_LOOK_S: Final = 0.002
 _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
@@ -98,6 +101,14 @@ def _outcome(fields: Fields, ok: str = OK) -> str:
         return _ERROR_NAMES.get(code, f"error {code}")
     fetched = (x for topic in fields.get("responses", ()) for x in topic.get("partitions", ()))
     return WITH_RECORDS if any(x.get("records") for x in fetched) else ok
+
+
+def _decode_produce(frame: bytes) -> Any:
+    """Decode a Produce request, but not its batches. Raises an error of any kind if it is malformed."""
+    version = int.from_bytes(frame[2:4])
+    if not OLDEST_VERSION <= version <= NEWEST_VERSION:
+        raise ValueError(f"version {version} of Produce is not supported")
+    return p.ProduceRequest.decode(frame, version=version, header=True)
 
 
 def _concerns(request: Description, rule: ClientRule) -> bool:
@@ -135,17 +146,33 @@ class _Intake:
 class _Produced:
     """The Produce requests of one connection, and the responses that it still owes, in their order."""
 
-    def __init__(self, records: Records, writer: asyncio.StreamWriter, activity: Activity) -> None:
+    def __init__(
+        self,
+        records: Records,
+        writer: asyncio.StreamWriter,
+        activity: Activity,
+        threads: ThreadPoolExecutor,
+    ) -> None:
+        self._threads = threads
         self._records = records
         self._writer = writer
         self._activity = activity
         self._tasks: deque[asyncio.Task[None]] = deque()
 
-    def begin(self, frame: bytes, error_code: int, *, in_part: bool) -> tuple[Any, Future[Fields]]:
-        """Decode a request and start its work. It may block, and raises for a malformed request."""
-        if not OLDEST_VERSION <= (version := int.from_bytes(frame[2:4])) <= NEWEST_VERSION:
-            raise ValueError(f"version {version} of Produce is not supported")
-        request = p.ProduceRequest.decode(frame, version=version, header=True)
+    async def begin(
+        self, frame: bytes, error_code: int, *, in_part: bool
+    ) -> tuple[Any, Future[Fields]]:
+        """Decode a request and start its work. Return the request and its outcome. Raises if it is malformed."""
+        if len(frame) <= _SMALL_PRODUCE_BYTES_MAX:
+            request = _decode_produce(frame)
+            if not self._records.may_block(request):
+                return self._start(request, error_code, in_part=in_part)
+        return await asyncio.get_running_loop().run_in_executor(
+            self._threads, lambda: self._start(_decode_produce(frame), error_code, in_part=in_part)
+        )
+
+    def _start(self, request: Any, error_code: int, *, in_part: bool) -> tuple[Any, Future[Fields]]:
+        """Hand the batches of a request to `Records`, and check its response later."""
         outcome = self._records.begin(request, error_code, in_part=in_part)
         if not error_code:
             outcome.add_done_callback(lambda done: check_answer("Produce", done.result()))
@@ -267,7 +294,7 @@ class KafkaServer:
 
         async def apply() -> None:
             if frame.startswith(_PRODUCE):
-                _, outcome = await in_thread(partial(produced.begin, frame, 0, in_part=False))
+                _, outcome = await produced.begin(frame, 0, in_part=False)
                 fields = await asyncio.wrap_future(outcome)
             else:
                 fields, _ = await in_thread(connection.answer, frame)
@@ -303,9 +330,7 @@ class KafkaServer:
             return after is not None and not any(codes_in(fields)) and faults.strike(after)
 
         if frame.startswith(_PRODUCE):
-            request, outcome = await in_thread(
-                partial(produced.begin, frame, code, in_part=in_part)
-            )
+            request, outcome = await produced.begin(frame, code, in_part=in_part)
             if began_s:
                 ok = OK if request.expect_response() else UNANSWERED
                 outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result(), ok), fault))
@@ -340,7 +365,7 @@ class KafkaServer:
             self._broker.admin, self._broker.topics, self._backlogs, self._activity.note_records
         )
         connection = Connection(self._broker, self._backlogs)
-        produced = _Produced(records, writer, self._activity)
+        produced = _Produced(records, writer, self._activity, self._threads)
         try:
             while True:
                 intake.state = "listening"

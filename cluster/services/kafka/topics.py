@@ -117,12 +117,25 @@ class Topics:
 
     def check_writable(self, log: LogSpec) -> None:
         """Raise `CodeError` for a log of a view, as Kafka does for its internal topics; or another `ClientError`."""
-        if may_be_reserved(log.name, self.by_name) and log.partitions[0].id not in self._writable:
+        if self._needs_guard(log):
             try:
                 self._guard.check_write(log, self.by_name)
             except ReservedLogError as error:
                 raise CodeError(errors.InvalidTopicError, str(error)) from None
             self._writable.add(log.partitions[0].id)
+
+    def _needs_guard(self, log: LogSpec) -> bool:
+        """Tell whether only the cluster can say if a log belongs to a view."""
+        return (
+            may_be_reserved(log.name, self.by_name) and log.partitions[0].id not in self._writable
+        )
+
+    def is_known_writable(self, name: str, partition: int) -> bool:
+        """Tell whether `log` and `check_writable` would accept a partition now, without asking the cluster."""
+        log = self.by_name.get(name)
+        if log is None or not 0 <= partition < len(log.partitions):
+            return False
+        return not self._needs_guard(log)
 
     def id_of(self, name: str, partition: int) -> int:
         """Return the id of a partition. Raises as `log` does."""

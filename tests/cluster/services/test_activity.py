@@ -32,7 +32,7 @@ def test_the_next_leader_dates_a_record_that_has_waited(
 
 def test_a_produce_is_open_while_it_waits_for_a_replica(tmp_path):
     async def announced_until_ns():
-        _Produced(None, None, Activity(tmp_path, 1)).add(None, Future())
+        _Produced(None, None, Activity(tmp_path, 1), None).add(None, Future())
         await asyncio.sleep(0)
         return open_arrivals(tmp_path)[1]
 
