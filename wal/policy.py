@@ -9,7 +9,7 @@ a file system cannot do.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
 from typing import Final, Literal, get_args
 
@@ -67,6 +67,8 @@ _SEGMENT_MAX: Final = 1 << 31
 """Offsets are 32 bits of a position, and one oversized record may follow the last normal one."""
 _GATHER_US_MAX: Final = 10_000_000
 """Ten seconds, longer than any caller should wait for an acknowledgement."""
+_COMMIT_DELAY_US_MAX: Final = 100_000
+"""PostgreSQL's limit. It is well below the 250 ms after which a client repeats its write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +108,11 @@ class SyncPolicy:
     writeback_bytes: int = 0
     """A buffered log starts the writeback (sync_file_range, without waiting and without a promise) each
     time it has this many dirty bytes. So the sync at the end of a segment is short. 0: never."""
+    commit_delay_us: int = field(default=10_000, kw_only=True)
+    """In a cluster, the longest time that a leader holds a batch for writers that it has just answered, and that
+    have always come back at once. 0: never. A log without Raft ignores it."""
+    commit_siblings: int = field(default=16, kw_only=True)
+    """The commit delay applies only to at least so many writers."""
 
     def __post_init__(self) -> None:
         """Refuse sizes and choices that contradict each other."""
@@ -135,11 +142,16 @@ class SyncPolicy:
                 " syncs each write"
             )
         self._check_gathering()
+        if not 0 <= self.commit_delay_us <= _COMMIT_DELAY_US_MAX:
+            raise ValueError(f"commit_delay_us must be between 0 and {_COMMIT_DELAY_US_MAX}")
+        if self.commit_siblings < 2:
+            raise ValueError("commit_siblings must be at least 2; a lone writer never waits")
 
     def _check_numbers(self) -> None:
         """Turn floats such as 1e6 into integers, because they would fail on the log's thread."""
-        for name in (field.name for field in fields(SyncPolicy) if field.name not in _CHOICES):
-            object.__setattr__(self, name, as_count(name, getattr(self, name)))
+        for name in (setting.name for setting in fields(SyncPolicy)):
+            if name not in _CHOICES:
+                object.__setattr__(self, name, as_count(name, getattr(self, name)))
 
     def _check_gathering(self) -> None:
         """Refuse groups that would never be written, or that nothing can gather."""
@@ -190,15 +202,23 @@ _CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 LIVE_FIELDS: Final = (
-    "commit", "gather_us", "gather_records", "gather_bytes", "job_bytes_max", "job_records_max",
-    "queue_bytes_max", "fill_step_bytes",
-)  # fmt: skip
+    "commit",
+    "commit_delay_us",
+    "commit_siblings",
+    "gather_us",
+    "gather_records",
+    "gather_bytes",
+    "job_bytes_max",
+    "job_records_max",
+    "queue_bytes_max",
+    "fill_step_bytes",
+)
 """What a running log can change. The other fields choose its files, threads and system calls when it opens."""
 
 
 def fixed_changes(old: SyncPolicy, new: SyncPolicy) -> list[str]:
     """Name the fields that differ, and that a running log cannot change."""
-    fixed = (field.name for field in fields(old) if field.name not in LIVE_FIELDS)
+    fixed = (setting.name for setting in fields(old) if setting.name not in LIVE_FIELDS)
     return [name for name in fixed if getattr(old, name) != getattr(new, name)]
 
 
@@ -259,21 +279,27 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
             raise ValueError(
                 f"unknown log policy {name!r}; use one of {', '.join(PRESETS)}, or FIELD=VALUE"
             )
-    if not has_step:  # that of the base or of a preset follows the segments
-        sizes = (changes.get(x, getattr(base, x)) for x in ("fill_step_bytes", "segment_bytes"))
-        changes["fill_step_bytes"] = min(map(int, sizes))
+    if not has_step:  # a step that comes from the base or from a preset shrinks to fit the segments
+        step_bytes = int(changes.get("fill_step_bytes", base.fill_step_bytes))
+        segment_bytes = int(changes.get("segment_bytes", base.segment_bytes))
+        changes["fill_step_bytes"] = min(step_bytes, segment_bytes)
     return replace(base, **changes)  # type: ignore[arg-type]  # _value_of gives each field its type
 
 
 @lru_cache(maxsize=8)  # every status of a node has it
 def text_of_policy(policy: SyncPolicy) -> str:
     """Return the text for `policy_of_text`: the fields that differ from the default."""
-    values = ((field, getattr(policy, field.name)) for field in fields(policy))
-    return ",".join(f"{x.name}={value}" for x, value in values if value != x.default) or "natural"
+    differences = []
+    for setting in fields(policy):
+        value = getattr(policy, setting.name)
+        if value != setting.default:
+            differences.append(f"{setting.name}={value}")
+    return ",".join(differences) or "natural"
 
 
 def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:
-    known = {field.name: getattr(base, field.name) for field in fields(base)}
+    """Read the text of one field's value. Raises ValueError."""
+    known = {setting.name: getattr(base, setting.name) for setting in fields(base)}
     if name not in known:
         raise ValueError(f"a log policy has no field {name!r}; it has {', '.join(known)}")
     if isinstance(known[name], str):

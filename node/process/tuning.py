@@ -63,7 +63,7 @@ class Tuner:
 
     def __post_init__(self) -> None:
         self._follow_network()
-        self._expect_syncs()
+        self._use_policy()
         if self.config.slow or any(_of_cores(self.config)):
             self._configure_cores()
         if self.config.kept_bytes:
@@ -109,10 +109,9 @@ class Tuner:
             )
         compactor.policy = policy
 
-    def _expect_syncs(self) -> None:
+    def _use_policy(self) -> None:
         config = self.config
-        disk = config.hardware.disk(config.node)
-        self.node.expect_syncs(config.wal, 1000 * config.sync_delay_us, disk=disk)
+        self.node.use_policy(config.wal, config.hardware, 1000 * config.sync_delay_us)
 
     def tune(self, args: Mapping[str, Any]) -> bool:
         """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
@@ -136,9 +135,8 @@ class Tuner:
             self._limit_log()
         if config.regions or config.hardware != before.hardware:
             self._place_records()
-        self.node.table.limit_batches(policy.writes_per_sync)
         self.node.shared.compression.codec = CODECS[config.compression]
-        self._expect_syncs()
+        self._use_policy()
         self._follow_network()
         if self.disk is not None:
             self.disk.filesystem.board.delay_syncs(config.sync_delay_us)

@@ -27,7 +27,7 @@ from node.runtime.backlog import Backlog
 _BYTES_MAX: Final = 128 << 10
 """A larger backlog never waits: its bytes already cost more than the batch itself."""
 _COUNTS_KEPT: Final = 32
-_REPEATS_MIN: Final = 6
+_REPEATS_MIN: Final = 10
 """So many of the kept counts must equal their maximum. With random arrivals, that happens in under 1 of 1,000 windows."""
 
 
@@ -43,12 +43,15 @@ class CommitDelay:
         self._counts: deque[int] = deque(maxlen=_COUNTS_KEPT)
         self._commit_ns = 0
         """How long the latest batch took, from its proposal to its answer."""
+        self._answered_at = 0
         self._ends_at = FOREVER
+        """When the present wait is over; FOREVER if there is none."""
 
-    def note_answer(self, requests: int, commit_ns: int) -> None:
-        """Take the number of requests that the leader held when it answered a batch, and how long that batch took."""
+    def note_answer(self, requests: int, proposed_at: int, now: int) -> None:
+        """Take the number of requests that the leader holds as it answers a batch, including those in that batch."""
         self._counts.append(requests)
-        self._commit_ns = commit_ns
+        self._commit_ns = now - proposed_at
+        self._answered_at = now
         peak = max(self._counts)
         is_closed_loop = peak >= self._siblings and self._counts.count(peak) >= _REPEATS_MIN
         if is_closed_loop and self._delay_ns:
@@ -63,7 +66,9 @@ class CommitDelay:
             self._ends_at = FOREVER
             return 0
         if self._ends_at == FOREVER:
-            self._ends_at = now + self._delay_ns
+            # With no batch under way, the missing writers have had their answers, and their time is running.
+            began_at = now if proposed else self._answered_at
+            self._ends_at = began_at + self._delay_ns
         left_ns = self._ends_at - now
         if 0 < left_ns <= self._delay_ns:  # more is left only if the clock was set back
             return left_ns

@@ -47,8 +47,9 @@ class _Proposed(msgspec.Struct, frozen=True):
     term: Term
     pieces: Sequence[Piece]
     proposed_at: int
+    """By the meter's clock, which no fault changes."""
     was_held: bool
-    """Whether the sync policy has limited the size of the batch."""
+    """Whether the sync policy has delayed the batch, or limited its size."""
 
 
 class Writes:
@@ -85,7 +86,7 @@ class Writes:
     # ---- settings --------------------------------------------------------------------------
 
     def limit_batches(self, writes_max: int, writes_ahead: int) -> None:
-        """Set the attributes of these names."""
+        """Limit the writes in one batch, and those in all batches that wait for disks; 0: no limit."""
         self.writes_max = writes_max
         self.writes_ahead = writes_ahead
 
@@ -167,6 +168,7 @@ class Writes:
     def tick(self, now: int) -> None:
         """Propose the backlog unless it must wait, and refuse the writes that a lost leadership has stranded."""
         core = self._core
+        was_delayed = self.due_at != FOREVER
         self.due_at = FOREVER
         if core.leadership is None:
             # Until a new leader is known, the backlog waits. Then the refusals can name that leader.
@@ -184,11 +186,11 @@ class Writes:
             if wait_ns:
                 self.due_at = now + wait_ns
             else:
-                self._propose_backlog(now)
+                self._propose_backlog(now, was_delayed=was_delayed)
         if self.proposed and (core.leadership is None or core.term != self._proposed_term):
             self._refuse_lost()
 
-    def _propose_backlog(self, now: int) -> None:
+    def _propose_backlog(self, now: int, *, was_delayed: bool) -> None:
         """Build batches from the backlog; with `writes_max`, only as far as the disks have caught up.
 
         During a transfer of the leadership, the writes wait. Then the refusals can name the new leader.
@@ -211,8 +213,8 @@ class Writes:
             if pieces:
                 parts = [(piece.part.count, piece.part.body) for piece in pieces]
                 base = self._proposer.propose(parts, now)
-                was_held = self.writes_max > 0
-                self.proposed[base] = _Proposed(core.term, pieces, now, was_held)
+                was_held = was_delayed or self.writes_max > 0
+                self.proposed[base] = _Proposed(core.term, pieces, self._meter.clock(), was_held)
                 self._proposed_requests += len(pieces)
                 self._proposed_term = core.term
 
@@ -241,7 +243,7 @@ class Writes:
             remark(core, "apply", index=meta.last_index, entries=meta.count)
         requests = self._proposed_requests + self.backlog.requests
         self._proposed_requests -= len(batch.pieces)
-        self._commit_delay.note_answer(requests, now - batch.proposed_at)
+        self._commit_delay.note_answer(requests, batch.proposed_at, self._meter.clock())
         if self.due_at != FOREVER and not self._commit_delay.writers:
             self.due_at = now  # the backlog waits for a closed loop that this answer has disproved
         self._reply(batch, applied.outcomes)

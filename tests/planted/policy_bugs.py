@@ -17,14 +17,14 @@ def a_change_switches_syncs_off():
 
 
 def a_change_completes_queued_records():
-    expect = MultiRaft.expect_syncs
+    expect = MultiRaft.use_policy
 
     def expect_and_send(self, *settings, **more):
         expect(self, *settings, **more)
         for sync in self.syncs.queue:
             self._ports.transport.send(sync.messages)
 
-    return patch.object(MultiRaft, "expect_syncs", expect_and_send)
+    return patch.object(MultiRaft, "use_policy", expect_and_send)
 
 
 def a_begun_request_is_refused_as_definite():

@@ -44,7 +44,7 @@ KIND: Final = NodeKind(
                " expire-transaction",
     ),
     knobs=OF_HARDWARE | frozenset({
-        "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",
+        "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "commit_delay_ms", "sync_ms", "compression", "nodes",
         "power_loss", "wal", "slow", "kept_bytes", "leader_region", "read_percent", "read_mode",
         "arrivals", "client_batching", "load_regions",
         "heartbeat_ms", "election_ms_min", "election_ms_max", "stretch",

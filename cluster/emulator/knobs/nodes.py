@@ -20,7 +20,7 @@ from node.hardware.notation import texts_of
 from wal.policy import Commit, SyncPolicy, policy_of_text
 
 _COMMITS: Final[Mapping[str, Commit]] = {"naive": "record", "group": "group", "off": "buffered"}
-_WITH_OWN_KNOB: Final = ("commit", "gather_records", "gather_us")
+_WITH_OWN_KNOB: Final = ("commit", "gather_records", "gather_us", "commit_delay_us")
 
 
 def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
@@ -34,7 +34,8 @@ def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
     (sync,) = (word for word, commit in _COMMITS.items() if commit == policy.commit)
     if sync != "naive":  # it has no batches, so these two knobs keep their values for later
         knobs = replace(knobs, batch=policy.gather_records, wait_ms=policy.gather_us / 1000)
-    return replace(knobs, sync=sync, wal=others or "natural")
+    delay_ms = policy.commit_delay_us / 1000
+    return replace(knobs, sync=sync, commit_delay_ms=delay_ms, wal=others or "natural")
 
 
 def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
@@ -42,6 +43,7 @@ def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
     has_batches = knobs.sync != "naive"
     wait_us = round(knobs.wait_ms * 1000) * has_batches
     own = f"commit={_COMMITS[knobs.sync]},gather_records={knobs.batch * has_batches},gather_us={wait_us}"
+    own += f",commit_delay_us={round(knobs.commit_delay_ms * 1000)}"
     return _read(f"{knobs.wal},{own}{'' if wait_us else ',gather_bytes=0'}", _usual(first))
 
 

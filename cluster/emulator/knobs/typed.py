@@ -43,6 +43,8 @@ class KnobValues(TypedDict, total=False):
     """Maximum number of writes that share one fsync in a group commit."""
     wait_ms: float | str
     """How long a group commit waits for its batch to fill."""
+    commit_delay_ms: float | str
+    """How long a leader may wait for 16 or more writers that it has just answered."""
     sync_ms: float | str
     """Time added to every sync of the logs, as on a slower disk."""
     compression: Literal["none", "lz4", "zstd"]

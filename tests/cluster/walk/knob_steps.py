@@ -13,6 +13,7 @@ from tests.cluster.walk.model import Log
 EVERYDAY = {
     "batch": (0, 1, 10),
     "wait_ms": (0, 1, 5),
+    "commit_delay_ms": (0, 10, 100),
     "sync_ms": (0, 1, 5),
     "compression": ("none", "lz4", "zstd"),
     "load": (False, True),

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from node.hardware.machines import Hardware
 from node.runtime.sync_queue import SyncQueue
 from tests.node.rig import MS, Cluster, Node
 from tests.wal.support import SMALL
@@ -29,7 +30,7 @@ def test_many_groups_elect_leaders_with_few_writes_per_slow_sync(sync_ms, groups
     cluster = Cluster(3, groups, partial(Node, policy=policy))
     nodes = cluster.nodes.values()
     for node in nodes:
-        node.multi.expect_syncs(policy, sync_ms * MS)
+        node.multi.use_policy(policy, Hardware(), sync_ms * MS)
     cores = [group.core for node in nodes for group in node.multi.groups.values()]
     for _ in range(12 * groups):
         for _ in range(2):

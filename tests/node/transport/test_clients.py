@@ -302,7 +302,7 @@ def test_a_large_request_that_is_a_batch_of_its_own_is_not_copied(rig):
         batch = rig.node.store.read(GroupId(0), last.base_index)
         assert type(batch.body) is kept
         assert bytes(batch.body) == request.body
-    assert rig.node.runtime._backlog.clients == {}
+    assert rig.node.runtime.writes.backlog.clients == {}
 
 
 def test_a_small_write_does_not_keep_the_block_in_which_it_arrived():

@@ -376,7 +376,6 @@ class SimNode:
         ):  # the invariants watch all groups from their beginning
             multi.table.start(number)
         multi.table.begin(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
-        multi.table.limit_batches(self.policy.writes_per_sync)
         self._use_hardware(multi)
         self._use_tempo(multi)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
@@ -397,7 +396,7 @@ class SimNode:
             for log in (self.store.log, *([self.records.log] if self.records else [])):
                 with contextlib.suppress(PoisonedLogError):  # the node ends in its next turn
                     log.change_policy(policy)
-            self.multi.table.limit_batches(policy.writes_per_sync)
+            self.multi.use_policy(policy, self._hardware, self._world.plan.sync_delay_ns)
             self._wake()
 
     def change_hardware(self, hardware: Hardware) -> None:
@@ -410,8 +409,7 @@ class SimNode:
             self._wake()
 
     def _use_hardware(self, multi: MultiRaft) -> None:
-        disk = self._emulated.model.disk
-        multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns, disk=disk)
+        multi.use_policy(self.policy, self._hardware, self._world.plan.sync_delay_ns)
         distance_ns = partial(self._hardware.one_way_ns, self.node)
         multi.detector.round_trips.expect_distances(distance_ns if self._hardware.regions else None)
         if isinstance(multi.service, Dlog):

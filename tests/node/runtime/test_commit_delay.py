@@ -1,0 +1,151 @@
+"""The leader waits for writers in a closed loop, and for nobody else."""
+
+import heapq
+import random
+from dataclasses import replace
+
+import pytest
+
+from node.hardware.machines import Hardware
+from node.hardware.notation import read_hardware
+from node.raft.types import FOREVER
+from tests.node.rig import SMALL, Cluster, put_entry, write_of
+from wal.common.quantities import MS
+
+DELAY = SMALL.commit_delay_us * 1000
+STEP = MS // 4
+COMMIT_STEPS = 8
+"""A batch takes 2 ms from its proposal to its answer."""
+
+
+class Load:
+    """Writes that arrive at the leader of three nodes at planned times."""
+
+    def __init__(self, policy=SMALL, hardware=None, added_ns=0):
+        self.cluster = Cluster()
+        self.cluster.elect(1)
+        self.leader = self.cluster[1]
+        self.leader.multi.use_policy(policy, hardware or Hardware(), added_ns)
+        self.writes = self.leader.runtime.writes
+        self.jitter = lambda: 0
+        self.step = 0
+        self.sent = 0
+        self.arrivals = []
+        self.on_the_way = []
+        self.held_steps = 0
+        self.batches = []
+
+    def arrive(self, step, count=1):
+        for _ in range(count):
+            heapq.heappush(self.arrivals, step)
+
+    def run(self, steps, comes_back_after=None):
+        """Let time pass. Each answer causes a new write after so many steps, or none."""
+        for _ in range(steps):
+            self.step += 1
+            for node in self.cluster.nodes.values():
+                node.clock.now += STEP
+            self._submit_due()
+            before = self.leader.core.log.last_index
+            due = [message for step, message in self.on_the_way if step == self.step]
+            self.leader.turn(*due)
+            if self.leader.core.log.last_index > before:
+                self.batches.append(self.leader.core.log.last_index - before)
+            self.held_steps += bool(self.writes.backlog.requests)
+            self._replicate()
+            answers = len(self.leader.replies.take())
+            if comes_back_after is not None:
+                self.arrive(self.step + comes_back_after, answers)
+
+    def _submit_due(self):
+        requests = []
+        while self.arrivals and self.arrivals[0] <= self.step:
+            heapq.heappop(self.arrivals)
+            self.sent += 1
+            requests.append(write_of(put_entry(1, self.sent), request_id=self.sent))
+        if requests:
+            self.leader.runtime.write(requests)
+
+    def _replicate(self):
+        self.leader.sync()
+        self.on_the_way = [entry for entry in self.on_the_way if entry[0] > self.step]
+        earliest = max((step for step, _ in self.on_the_way), default=0)
+        arrives_at = max(earliest, self.step + COMMIT_STEPS + self.jitter())
+        for message in self.leader.wire.take():
+            follower = self.cluster[message.to]
+            follower.turn(message)
+            follower.sync()
+            follower.turn()
+            self.on_the_way += [(arrives_at, x) for x in follower.wire.take()]
+
+    def closed_loop(self, writers):
+        """Start two halves, so that one is committed while the other comes back."""
+        self.arrive(self.step + 1, writers // 2)
+        self.arrive(self.step + 6, writers // 2)
+        self.run(150, comes_back_after=2)
+
+
+def test_the_two_halves_of_a_closed_loop_become_one_batch():
+    load = Load()
+    load.closed_loop(20)
+    assert load.batches[:4] == [10] * 4
+    assert load.batches[-4:] == [20] * 4
+
+
+@pytest.mark.parametrize(
+    ("writers", "settings"),
+    [
+        (14, {}),
+        (20, {"policy": replace(SMALL, commit_siblings=21)}),
+        (20, {"policy": replace(SMALL, commit_delay_us=0)}),
+        (20, {"policy": replace(SMALL, commit_delay_us=1_000)}),
+        (20, {"policy": replace(SMALL, gather_us=1)}),
+        (20, {"hardware": read_hardware(nic="1Gbit")}),
+        (20, {"hardware": read_hardware(disk="n3=1ms")}),
+        (20, {"hardware": read_hardware(regions="us,eu")}),
+        (20, {"added_ns": MS}),
+    ],
+)
+def test_few_writers_slow_commits_and_other_settings_cause_no_wait(writers, settings):
+    load = Load(**settings)
+    load.closed_loop(writers)
+    assert load.held_steps == 0
+    assert set(load.batches) == {writers // 2}
+
+
+@pytest.mark.parametrize("per_step", [2, 3, 8])
+@pytest.mark.parametrize("arrivals", ["even", "poisson"])
+def test_a_load_at_a_fixed_rate_is_not_held(arrivals, per_step):
+    load = Load()
+    stream = random.Random(per_step)
+    load.jitter = lambda: int(stream.expovariate(1 / 2))  # as the syncs of a real disk vary
+    time = 0.0
+    while time < 400:
+        time += stream.expovariate(per_step) if arrivals == "poisson" else 1 / per_step
+        load.arrive(int(time) + 1)
+    load.run(400)
+    assert load.held_steps == 0
+
+
+def test_a_writer_that_stays_alone_waits_once_and_for_no_longer_than_the_delay():
+    load = Load()
+    load.closed_loop(20)
+    load.run(30)
+    load.held_steps = 0
+    load.arrive(load.step + 1)
+    load.run(2)
+    assert load.leader.multi.next_deadline <= load.leader.clock.now + DELAY
+    load.run(150, comes_back_after=2)
+    assert load.held_steps <= DELAY // STEP
+    assert load.batches[-5:] == [1] * 5
+    assert load.writes.due_at == FOREVER
+
+
+def test_a_lone_write_long_after_a_closed_loop_does_not_wait():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20 + DELAY // STEP)
+    load.held_steps = 0
+    load.arrive(load.step + 1)
+    load.run(20)
+    assert (load.held_steps, load.batches[-1]) == (0, 1)
