@@ -255,14 +255,14 @@ class NodeSettings:
 
     def timers_at(self, *, slow: bool) -> Timers:
         """Return the timers of a pace. Beside etcd's gateways, the default election timeouts become those of etcd."""
-        beat, low, high = self.heartbeat_ms, self.election_ms_min, self.election_ms_max
-        is_chosen = slow or self.slow or self.keeps_timers or (low, high) != ELECTION_MS
+        has_own_timeouts = (self.election_ms_min, self.election_ms_max) != ELECTION_MS
+        is_chosen = slow or self.slow or self.keeps_timers or has_own_timeouts
         if self.elects_as_etcd and not is_chosen:
-            usual_ms = ETCD_ELECTION_MS if self.realistic else low
-            low = min(self.failover_ms or usual_ms, ETCD_ELECTION_MS)
-            return Timers(min(beat, low // 3), low, 2 * low)
-        pace = SLOW_PACE if slow else 1
-        return Timers(beat * pace, low * pace, high * pace)
+            usual_ms = ETCD_ELECTION_MS if self.realistic else self.election_ms_min
+            timeout_ms = min(self.failover_ms or usual_ms, ETCD_ELECTION_MS)
+            return Timers(min(self.heartbeat_ms, timeout_ms // 3), timeout_ms, 2 * timeout_ms)
+        timers = Timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
+        return timers.slowed() if slow else timers
 
     @property
     def broker_session_ms(self) -> int:
@@ -275,22 +275,27 @@ class NodeSettings:
         if self.server or not (self.etcd or self.kafka):
             return []
         given = {
-            "--no-realistic": not self.realistic, "--no-strict": not self.strict,
+            "--no-realistic": not self.realistic,
+            "--no-strict": not self.strict,
             f"--failover-ms {self.failover_ms}": self.failover_ms,
             "--kafka-dead-brokers listed": self.kafka and self.kafka_dead_brokers == "listed",
-        }  # fmt: skip
+        }
         return [option for option, is_given in given.items() if is_given]
 
     def idle_settings(self) -> list[str]:
         """Return a warning for each setting that has no effect."""
         if not (self.etcd or self.kafka):
             given = {
-                "no-strict": not self.strict, "no-realistic": not self.realistic, "failover-ms": self.failover_ms,
-            }  # fmt: skip
-            return [f"--{x} has no effect without --etcd or --kafka" for x in given if given[x]]
-        if self.failover_ms in (0, low := self.timers.election_ms_min) or self.kafka:
+                "--no-strict": not self.strict,
+                "--no-realistic": not self.realistic,
+                "--failover-ms": self.failover_ms,
+            }
+            options = [option for option, is_given in given.items() if is_given]
+            return [f"{option} has no effect without --etcd or --kafka" for option in options]
+        timeout_ms = self.timers.election_ms_min
+        if self.kafka or self.failover_ms in (0, timeout_ms):
             return []
-        return [f"--failover-ms has no effect: the election timeout stays {low} ms"]
+        return [f"--failover-ms has no effect: the election timeout stays {timeout_ms} ms"]
 
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
@@ -382,7 +387,7 @@ class NodeSettings:
     def history_bytes_max(self) -> int:
         """The limit of the history. Several groups have none, because they have no common revision."""
         default = min(HISTORY_BYTES_MAX, self.wal.segment_bytes // (1 if self.etcd else 16))
-        return self.history_bytes or default if self.groups == 1 else 0
+        return (self.history_bytes or default) if self.groups == 1 else 0
 
     def shared_settings(self) -> dict[str, Any]:
         """Return the fields of this class by name."""
@@ -565,7 +570,9 @@ def user_ids(open_to: str) -> dict[str, int | None]:
         except KeyError, ValueError:
             return int(word) if word.isdecimal() else None
 
-    return {} if open_to in (OWNER, EVERYBODY) else {x: id_of(x) for x in open_to.split(",")}
+    if open_to in (OWNER, EVERYBODY):
+        return {}
+    return {user: id_of(user) for user in open_to.split(",")}
 
 
 def policy_from(document: Mapping[str, Any]) -> SyncPolicy:

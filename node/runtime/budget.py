@@ -37,20 +37,29 @@ class _Debt(NamedTuple):
     state_bytes: int
     state_work: int
 
+    @property
+    def is_worth_a_snapshot(self) -> bool:
+        """Whether replaying this log costs at least as much as writing the state."""
+        return self.work + self.bytes // BYTES_PER_WORK >= self.state_work
+
 
 def _debt_of(group: GroupRuntime) -> _Debt:
-    log, machine, low, high = group.core.log, group.machine, group.snapshot_index, group.applied
+    """Compare the replay of a group's log since its snapshot with the writing of a new snapshot."""
+    log = group.core.log
+    machine = group.machine
+    entries = group.applied - group.snapshot_index
+    batches = log.batches_between(group.snapshot_index, group.applied)
     return _Debt(
-        group.core.config.group,
-        log.bytes_between(low, high),
-        high - low + BATCH_WORK * log.batches_between(low, high),
-        machine.state_bytes,
-        machine.state.keys + machine.snapshot_bytes // BYTES_PER_WORK,
+        group=group.core.config.group,
+        bytes=log.bytes_between(group.snapshot_index, group.applied),
+        work=entries + BATCH_WORK * batches,
+        state_bytes=machine.state_bytes,
+        state_work=machine.state.keys + machine.snapshot_bytes // BYTES_PER_WORK,
     )
 
 
 class ReplayBudget:
-    """The rounds of one node. The compactor asks at each look."""
+    """The rounds of one node. The compactor asks at each check."""
 
     def __init__(self) -> None:
         self.round: deque[GroupId] = deque()
@@ -58,6 +67,7 @@ class ReplayBudget:
         self.ends_segment = False
         """Whether the round should end the current segment, which has too many frames to read at a restart."""
         self._grown: dict[GroupId, int] | None = None
+        """The bytes that each group had applied since its snapshot, when the last round began."""
 
     def trailing_bytes(self, group: GroupId, bytes_max: int) -> int:
         """Return a group's share of the log that is kept before a snapshot."""
@@ -70,14 +80,17 @@ class ReplayBudget:
     ) -> None:
         """Begin a round if one is due. `log_bytes` returns the log that a state of some size may have."""
         debts = [_debt_of(group) for group in groups if group.applied > group.snapshot_index]
-        due = [x for x in debts if x.work + x.bytes // BYTES_PER_WORK >= x.state_work]
-        size, work = sum(x.bytes for x in due), sum(x.work for x in due)
-        work_max = max(work_min, WORK_STATES * sum(x.state_work + SNAPSHOT_WORK for x in due))
-        if work < work_max and size < log_bytes(sum(x.state_bytes for x in due)):
+        due = [debt for debt in debts if debt.is_worth_a_snapshot]
+        replay_work = sum(debt.work for debt in due)
+        snapshot_work = sum(debt.state_work + SNAPSHOT_WORK for debt in due)
+        is_over_work = replay_work >= max(work_min, WORK_STATES * snapshot_work)
+        replay_bytes = sum(debt.bytes for debt in due)
+        is_over_bytes = replay_bytes >= log_bytes(sum(debt.state_bytes for debt in due))
+        if not (is_over_work or is_over_bytes):
             return
-        self.round.extend(x.group for x in due)
-        self._grown = {x.group: x.bytes for x in debts}
-        # If the log is held anyway, short segments would only make the compactor copy it.
+        self.round.extend(debt.group for debt in due)
+        self._grown = {debt.group: debt.bytes for debt in debts}
+        # If much of the log stays anyway, short segments would only make the compactor copy it.
         logs = [group.core.log for group in groups]
-        held = sum(BATCH_WORK * len(log) + log.bytes // BYTES_PER_WORK for log in logs)
-        self.ends_segment = work >= work_max and held <= 2 * work
+        kept_work = sum(BATCH_WORK * len(log) + log.bytes // BYTES_PER_WORK for log in logs)
+        self.ends_segment = is_over_work and kept_work <= 2 * replay_work

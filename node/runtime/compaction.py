@@ -13,7 +13,7 @@ log releases its prefix, and never beyond
 
 * what the leader says that some voter still needs (`Core.release_limit`, bounded by
   `CoreConfig.hold_bytes_max`), nor
-* `trailing_bytes` before the snapshot, so that a voter that blinks finds its entries, nor
+* `trailing_bytes` before the snapshot, so that a voter that was briefly away finds its entries, nor
 * what was appended less than `retain_ns` ago, as long as all that is kept for its age alone takes at
   most `retain_bytes_max`. Age is told by marks of our own clock, taken while the log grows: after a
   start, what was recovered counts as new.
@@ -45,11 +45,12 @@ fails before it writes anything: otherwise it would take the last space from the
 from __future__ import annotations
 
 import errno
+import math
 from collections import defaultdict, deque
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -82,7 +83,7 @@ AGE_MARKS_MAX: Final = 64
 RETRY_NS_MIN: Final = 1_000_000_000
 RETRY_NS_MAX: Final = 8_000_000_000
 """Pause of a group after a failed snapshot. It is short, because the log grows until the next attempt. For
-the most frequent cause, a full disk, an attempt costs one look at the free space."""
+the most frequent cause, a full disk, an attempt costs one check of the free space."""
 SMALL_BYTES: Final = 8 << 20
 """A state of this size is written even if the disk seems full. It may fit into the reserve for snapshots
 (`node.storage.reserve`)."""
@@ -148,22 +149,36 @@ class _Active:
     writer: SnapshotSink
     bytes_before: int
     """The group's `bytes_at_snapshot` before. It is restored if this snapshot fails."""
-    read: bool = False
+    is_read: bool = False
+    """Whether all chunks of the frozen state have gone to the writer."""
+
+
+class _Retry(NamedTuple):
+    """The pause of a group after a failed snapshot, and when it ends (ns)."""
+
+    pause_ns: int = 0
+    at: int = 0
+
+
+class _Mark(NamedTuple):
+    at: int
+    last_index: int
 
 
 class _Ages:
-    """Which index the log of one group had reached at which time: (time, last index), oldest first."""
+    """Which index the log of one group had reached at which time, oldest first."""
 
     __slots__ = ("_marks",)
 
     def __init__(self) -> None:
-        self._marks: deque[tuple[int, int]] = deque()
+        self._marks: deque[_Mark] = deque()
 
     def mark(self, now: int, last_index: int, span_ns: int) -> None:
         """Note the end of the log, if the last mark is old enough."""
         marks = self._marks
-        if not marks or now - marks[-1][0] >= -(-span_ns // AGE_MARKS_MAX):
-            marks.append((now, last_index))
+        interval_ns = math.ceil(span_ns / AGE_MARKS_MAX)
+        if not marks or now - marks[-1].at >= interval_ns:
+            marks.append(_Mark(now, last_index))
             while len(marks) > AGE_MARKS_MAX + 2:
                 marks.popleft()
 
@@ -202,8 +217,8 @@ class Compactor:
         self.snapshots_taken = 0
         self.snapshots_failed = 0
         self.last_failure: SnapshotDone | None = None
-        self._retries: dict[GroupId, tuple[int, int]] = {}
-        """Per group whose last snapshot failed: the length of its pause, and when it ends (ns)."""
+        self._retries: dict[GroupId, _Retry] = {}
+        """The groups whose last snapshot failed."""
         self._groups = groups
         self._sharing = len(groups)
         """The groups of partitions come later. They write little, so they get no share of the disk."""
@@ -218,12 +233,15 @@ class Compactor:
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
         self._share_bytes = 0
-        self._logs = self._young = FairShares()
-        """The sizes of the groups' logs, and of their parts that are younger than `retain_ns`."""
+        self._logs = FairShares()
+        """The sizes of the groups' logs."""
+        self._young = FairShares()
+        """The sizes of their parts that are younger than `retain_ns`."""
         self._active: _Active | None = None
         self._copies: deque[_Copy] = deque()
         """The first tail is being copied."""
-        self._check_at = self._head_at_check = 0
+        self._check_at = 0
+        self._head_at_check = 0
         self._releasing = False
         """Whether the next turn releases more."""
         self._ages: defaultdict[GroupId, _Ages] = defaultdict(_Ages)
@@ -239,6 +257,7 @@ class Compactor:
 
     @property
     def _can_copy(self) -> bool:
+        """Whether a tail waits, the previous slice is durable, and the log and the disk have room for another."""
         store = self._store
         return (
             bool(self._copies)
@@ -249,10 +268,11 @@ class Compactor:
 
     @property
     def _can_read_out(self) -> bool:
+        """Whether the active snapshot has more chunks, and may give them to its writer now."""
         active = self._active
         return (
             active is not None
-            and not active.read
+            and not active.is_read
             and not self.quorum_sync.is_waiting
             and active.writer.queued_bytes <= QUEUED_BYTES_MAX
         )
@@ -280,7 +300,8 @@ class Compactor:
         head = self._store.head_number
         if now >= self._check_at or head != self._head_at_check or self._releasing:
             pause_ns = self.policy.check_interval_ns * max(1, len(self._groups) // GROUPS_PER_CHECK)
-            self._check_at, self._head_at_check = now + pause_ns, head
+            self._check_at = now + pause_ns
+            self._head_at_check = head
             self._check()
         if self._active is None and self._budget.round:
             self._continue_round()
@@ -292,6 +313,7 @@ class Compactor:
             self._read_out(self._clock.now_ns() + slice_ns)
 
     def _take_completion(self, active: _Active) -> None:
+        """If the writer has finished the active snapshot, tell the core, or plan a retry after a failure."""
         done = active.writer.done
         if done is None:
             return
@@ -302,7 +324,7 @@ class Compactor:
             self._failed(done)
             return
         self._retries.pop(done.group, None)
-        if not self._budget.round:  # a look after each of its groups would take quadratic time
+        if not self._budget.round:  # a check after each of its groups would take quadratic time
             self._check_at = 0  # so that the log is released, and because another group may be due
         if self._budget.ends_segment:
             self._budget.ends_segment = False
@@ -311,6 +333,7 @@ class Compactor:
         self.snapshots_taken += 1
 
     def _give_up(self, active: _Active) -> None:
+        """Drop the active snapshot, because no quorum has synced its entries in time."""
         active.frozen.close()
         active.writer.drop()
         self._active = None
@@ -322,12 +345,14 @@ class Compactor:
         """Count a failure, and start a pause for the group."""
         self.snapshots_failed += 1
         self.last_failure = done
-        last_pause, _ = self._retries.get(done.group, (0, 0))
-        pause = min(max(RETRY_NS_MIN, 2 * last_pause), RETRY_NS_MAX)
-        # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
-        node = self._groups[done.group].core.config.node
-        delay = last_pause * (node % 8) // 8 if self._store.disk_full else 0
-        self._retries[done.group] = pause, self._clock.now_ns() + pause + delay
+        last_pause_ns = self._retries.get(done.group, _Retry()).pause_ns
+        pause_ns = min(max(RETRY_NS_MIN, 2 * last_pause_ns), RETRY_NS_MAX)
+        retry_at = self._clock.now_ns() + pause_ns
+        if self._store.disk_full:
+            # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
+            node = self._groups[done.group].core.config.node
+            retry_at += last_pause_ns * (node % 8) // 8
+        self._retries[done.group] = _Retry(pause_ns, retry_at)
 
     def take_again(self, group: GroupId) -> None:
         """Take a snapshot soon, because the last one was deleted or is damaged."""
@@ -356,27 +381,40 @@ class Compactor:
         for group in self._groups.values():
             self._release(group)
         if self.policy.work_min and self._active is None and not self._budget.round:
-            groups = [x for x in self._groups.values() if not self._must_wait(x)]
+            groups = [group for group in self._groups.values() if not self._must_wait(group)]
             self._budget.check(groups, self.policy.work_min, self._limits.log_bytes)
-        limit = self._pinned_max()
-        copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
-        pinning: list[tuple[int, GroupId]] = []
-        stuck = limit
+        pinning = self._begin_due_snapshot()
+        self._plan_copies(pinning)
+
+    def _begin_due_snapshot(self) -> dict[GroupId, int]:
+        """Begin the snapshot of the first group that is due.
+
+        Return the groups that are not due although they pin too many segments, each with that number.
+        """
+        pinned_max = self._pinned_max()
+        pinning = {}
         for number, group in self._groups.items():
             pinned = self._store.pinned_segments(number)
-            if self._due(group, pinning=pinned > limit):
-                _, retry_at = self._retries.get(number, (0, 0))
+            if self._due(group, pinning=pinned > pinned_max):
+                retry_at = self._retries.get(number, _Retry()).at
                 if self._active is None and self._clock.now_ns() >= retry_at:
                     self._freeze(group)
-            elif pinned > limit:
-                if group.core.log.bytes > copied_max:
-                    stuck = max(stuck, pinned)
-                else:
-                    pinning.append((pinned, number))
+            elif pinned > pinned_max:
+                pinning[number] = pinned
+        return pinning
+
+    def _plan_copies(self, pinning: Mapping[GroupId, int]) -> None:
+        """Queue the tails whose copies would free segments. `pinning` has the segments that each group pins."""
+        copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
+        # A tail that is too large to copy keeps its segments, so it is no use to move another one out of them.
+        stuck = 0
+        for number, pinned in pinning.items():
+            if self._groups[number].core.log.bytes > copied_max:
+                stuck = max(stuck, pinned)
         busy = {copy.group for copy in self._copies}
         if self._active is not None:
             busy.add(self._active.group)
-        for pinned, number in pinning:
+        for number, pinned in pinning.items():
             if pinned > stuck and number not in busy:
                 log = self._groups[number].core.log
                 self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
@@ -384,29 +422,33 @@ class Compactor:
     def _share_limits(self) -> None:
         """Find each group's part of the log that the node may keep."""
         groups = self._groups.values()
-        self._logs = FairShares(x.core.log.bytes for x in groups)
+        self._logs = FairShares(group.core.log.bytes for group in groups)
         if self.policy.retain_ns:
-            self._young = FairShares(x.core.log.bytes_after(self._last_old(x)) for x in groups)
-        sizes = [x.core.log.bytes_after(x.core.release_limit) for x in groups]
-        held = FairShares(sizes)
-        for group, size in zip(groups, sizes, strict=True):
+            young_sizes = [group.core.log.bytes_after(self._last_old(group)) for group in groups]
+            self._young = FairShares(young_sizes)
+        held_sizes = [group.core.log.bytes_after(group.core.release_limit) for group in groups]
+        held = FairShares(held_sizes)
+        for group, held_bytes in zip(groups, held_sizes, strict=True):
             core = group.core
             core.share_log(held.of)
-            if size and core.quiescent and core.can_release_more:
+            # Only an awake leader raises the limit up to which its group may release the log.
+            if held_bytes and core.quiescent and core.can_release_more:
                 group.wake(self._clock.now_ns())
 
     def _must_wait(self, group: GroupRuntime) -> bool:
         """Tell whether a group's last snapshot has just failed, or is being fetched."""
-        _, retry_at = self._retries.get(group.core.config.group, (0, 0))
         leadership = group.core.leadership
-        is_fetched = leadership is not None and leadership.is_snapshot_fetched
-        return is_fetched or (retry_at > 0 and self._clock.now_ns() < retry_at)
+        if leadership is not None and leadership.is_snapshot_fetched:
+            return True
+        retry = self._retries.get(group.core.config.group)
+        return retry is not None and self._clock.now_ns() < retry.at
 
     def _continue_round(self) -> None:
         """Begin the next snapshot of the budget's round. A group that cannot be frozen now stays in it."""
         waiting = self._budget.round
         for _ in range(len(waiting)):
-            group = self._groups[number := waiting.popleft()]
+            number = waiting.popleft()
+            group = self._groups[number]
             if group.applied <= group.snapshot_index or self._must_wait(group):
                 continue
             if not group.is_loading and group.core.durable_index >= group.applied:
@@ -415,35 +457,47 @@ class Compactor:
             waiting.append(number)
 
     def _trailing_bytes(self, group: GroupRuntime) -> int:
-        most, number = self._logs.of(self._limits.trailing_bytes), group.core.config.group
-        return self._budget.trailing_bytes(number, most) if self.policy.shares_trailing else most
+        """Return how much log a group keeps before its snapshot."""
+        fair_bytes = self._logs.of(self._limits.trailing_bytes)
+        if not self.policy.shares_trailing:
+            return fair_bytes
+        return self._budget.trailing_bytes(group.core.config.group, fair_bytes)
 
     def _pinned_max(self) -> int:
-        """Return how many segments a group may keep now. The module text explains it."""
-        live = sum(group.core.log.bytes for group in self._groups.values())
-        segment = self._store.segment_bytes
-        needed = 0 if 2 * live < segment else 2 * -(-live // segment)
-        return max(self.policy.pinned_segments_max, needed)
+        """Return how many segments a group may pin.
+
+        If all tails together are large, copying them would push the first one out of bounds again, for ever.
+        So they may then pin twice their size.
+        """
+        tail_bytes = sum(group.core.log.bytes for group in self._groups.values())
+        segment_bytes = self._store.segment_bytes
+        if 2 * tail_bytes < segment_bytes:
+            return self.policy.pinned_segments_max
+        return max(self.policy.pinned_segments_max, 2 * math.ceil(tail_bytes / segment_bytes))
 
     def _due(self, group: GroupRuntime, *, pinning: bool) -> bool:
-        """Tell whether it is time for a snapshot."""
-        core, policy = group.core, self._limits
-        if group.is_loading or not core.durable_index >= group.applied > group.snapshot_index:
+        """Tell whether it is time for a group's snapshot. `pinning`: the group pins too many segments."""
+        core = group.core
+        has_news = group.applied > group.snapshot_index
+        if group.is_loading or not has_news or core.durable_index < group.applied:
             return False
-        if policy.work_min and core.config.group in self._retries:
-            return True  # no other reason may be left for the snapshot of a round
-        grown = group.applier.bytes - group.bytes_at_snapshot
-        if pinning and core.release_limit > group.snapshot_index:
-            given_up = min(grown, core.log.bytes - self._trailing_bytes(group))
-            if given_up >= max(1, group.machine.state_bytes):
-                return True
+        if self._limits.work_min and core.config.group in self._retries:
+            return (
+                True  # the failed snapshot may be from a round of the budget, which is over by now
+            )
+        grown_bytes = group.applier.bytes - group.bytes_at_snapshot
         state_bytes = group.machine.state_bytes
+        if pinning and core.release_limit > group.snapshot_index:
+            freed_bytes = min(grown_bytes, core.log.bytes - self._trailing_bytes(group))
+            if freed_bytes >= max(1, state_bytes):
+                return True
         if self._shortage.wants_snapshot(group):
             return True
-        log_bytes = policy.log_bytes(state_bytes)
+        log_bytes = self._limits.log_bytes(state_bytes)
         if core.leadership is not None and core.leadership.keeps_snapshot:
+            # A follower needs the present snapshot, and a new one would make it begin again.
             log_bytes = max(log_bytes, core.config.hold_bytes_max)
-        return grown >= min(log_bytes, state_bytes + self._share_bytes)
+        return grown_bytes >= min(log_bytes, state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
         """Append the next slice of the first tail again."""
@@ -459,11 +513,13 @@ class Compactor:
         copy.following = Index(batches[-1].last_index + 1)
 
     def _freeze(self, group: GroupRuntime) -> None:
+        """Begin a snapshot at the applied index, or count a failure if the disk has no room for it."""
         term = group.core.log.term_at(group.applied)
         assert term is not None
         place = LogStart(Index(group.applied), term)
         group_id = group.core.config.group
-        needed, free = group.machine.snapshot_bytes, max(0, self._store.free_bytes)
+        needed = group.machine.snapshot_bytes
+        free = max(0, self._store.free_bytes)
         if needed > max(free, SMALL_BYTES):
             error = OSError(
                 errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"
@@ -474,20 +530,21 @@ class Compactor:
         writer = self._snapshots.begin(group_id, place, membership)
         with suppress(ValueError):
             self._budget.round.remove(group_id)
-        frozen, before = group.machine.freeze(), group.bytes_at_snapshot
-        self._active = _Active(group_id, place, frozen, writer, before)
+        frozen = group.machine.freeze()
+        self._active = _Active(group_id, place, frozen, writer, group.bytes_at_snapshot)
         group.bytes_at_snapshot = group.applier.bytes
         self._shortage.snapshot_begun(group)
         self.quorum_sync.begin(group.core, place, self._clock.now_ns())
 
     def _read_out(self, stop_at: int) -> None:
+        """Pass chunks of the frozen state to the writer, until its queue is full or the time is over."""
         active = self._active
         assert active is not None
         while active.writer.queued_bytes <= QUEUED_BYTES_MAX:
             chunk = None if active.writer.failed else active.frozen.next_chunk(CHUNK_BYTES)
             if chunk is None:
                 active.frozen.close()
-                active.read = True
+                active.is_read = True
                 active.writer.finish()
                 return
             active.writer.write(chunk)
@@ -504,9 +561,11 @@ class Compactor:
         if self.policy.retain_ns:
             index = min(index, self._old_enough(group, limit))
         if index > core.log.start.index:
-            most = core.log.batch_at(min(len(core.log), RELEASED_BATCHES_MAX) - 1).last_index
-            if index > most:
-                index, self._releasing = most, True
+            batches = min(len(core.log), RELEASED_BATCHES_MAX)
+            slice_end = core.log.batch_at(batches - 1).last_index
+            if index > slice_end:  # the next turn releases the rest
+                index = slice_end
+                self._releasing = True
             term = core.log.term_at(index)
             assert term is not None
             core.compact(index)
@@ -519,7 +578,8 @@ class Compactor:
 
     def _last_old(self, group: GroupRuntime) -> Index:
         """Return the batch end up to which the log is older than `retain_ns`."""
-        log, moment = group.core.log, self._clock.now_ns() - self.policy.retain_ns
+        log = group.core.log
+        moment = self._clock.now_ns() - self.policy.retain_ns
         index = self._ages[group.core.config.group].older_than(moment)
         if index >= log.last_index:
             return log.last_index

@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import deque
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from wal.common.quantities import MS
 PARKED_MAX: Final = 4_096
 """To compare so many reads with a batch takes about 1 ms, and their keys take at most 100 MiB."""
 _COMPARED_MAX: Final = 4 * LOOKED_AT_MAX
-"""After a batch with more events, all reads end. Then their clients look through the events in pages."""
+"""After a batch with more events, all reads end. Then their clients read through the events in pages."""
 
 
 class TooManyWaitsError(Exception):
@@ -41,12 +41,19 @@ class _Parked(msgspec.Struct, frozen=True):
     until: int
 
 
+class _Name(NamedTuple):
+    """Identifies a parked read. A new read of the same reader replaces the old one; without a reader, its id counts."""
+
+    client: bytes
+    reader: int
+    request_id: int
+
+
 class LongPolls:
     """The parked reads of one group. Times are in ns."""
 
     def __init__(self) -> None:
-        self.parked: dict[tuple[bytes, int, int], _Parked] = {}
-        """By client, and by its reader or else the request."""
+        self.parked: dict[_Name, _Parked] = {}
         self.ended: deque[ReadRequest] = deque()
         """Reads that the caller must answer now."""
         self.next_deadline = FOREVER
@@ -55,13 +62,15 @@ class LongPolls:
         """No parked read has an event up to this revision."""
 
     def park(self, request: ReadRequest, state: State) -> bool:
-        """Keep a read if it asks to wait and has no news. Raises `TooManyWaitsError`."""
+        """Keep a read if it asks to wait and has no news. Return whether it is kept. Raises `TooManyWaitsError`."""
         match request.queries:
-            case [[3, packed]] if type(packed) is bytes and (query := waiting_query(packed)):
-                pass
+            case [[3, packed]] if type(packed) is bytes:  # one query of etcd's model
+                query = waiting_query(packed)
             case _:
                 return False
-        name = request.client, query.reader, 0 if query.reader else request.request_id
+        if not query:
+            return False
+        name = _Name(request.client, query.reader, 0 if query.reader else request.request_id)
         if name in self.parked:
             self._end(name)
         bound = upper_bound(query.key, query.end)
@@ -70,25 +79,27 @@ class LongPolls:
         if len(self.parked) + len(self.ended) >= PARKED_MAX:
             raise TooManyWaitsError
         assert not self.parked or self._compared == state.revision, "`notice` follows each batch"
-        self._compared, until = state.revision, self._now + query.wait_ms * MS
+        self._compared = state.revision
+        until = self._now + query.wait_ms * MS
         self.parked[name] = _Parked(request, query, bound, until)
         self.next_deadline = min(self.next_deadline, until)
         return True
 
     def notice(self, state: State) -> None:
         """End the reads that have news. While any is parked, call this after each batch and snapshot."""
-        first = self._compared + 1
-        if state.revision < first:
+        first_new = self._compared + 1
+        if state.revision < first_new:
             return
-        keys = sorted(x.item.key for x in islice(state.history.since(first), _COMPARED_MAX))
-        is_unknown = first < state.history.kept_from or len(keys) == _COMPARED_MAX
-        for name in [
-            name
-            for name, one in self.parked.items()
-            if one.query.revision <= state.revision
-            and (is_unknown or bisect_left(keys, one.query.key) < bisect_left(keys, one.bound))
-        ]:
-            self._end(name)
+        events = islice(state.history.since(first_new), _COMPARED_MAX)
+        keys = sorted(event.item.key for event in events)
+        # If we cannot see all new events, any read may have news.
+        is_incomplete = first_new < state.history.kept_from or len(keys) == _COMPARED_MAX
+        for name, read in list(self.parked.items()):
+            if read.query.revision > state.revision:
+                continue
+            is_touched = bisect_left(keys, read.query.key) < bisect_left(keys, read.bound)
+            if is_touched or is_incomplete:
+                self._end(name)
         self._compared = state.revision
 
     def tick(self, now: int) -> None:
@@ -100,21 +111,28 @@ class LongPolls:
             self._expire(now)
 
     def _expire(self, now: int) -> None:
-        for name in [name for name, one in self.parked.items() if one.until <= now]:
-            self._end(name)
-        self.next_deadline = min((one.until for one in self.parked.values()), default=FOREVER)
+        """End the reads that wait until `now` at most."""
+        for name, read in list(self.parked.items()):
+            if read.until <= now:
+                self._end(name)
+        self.next_deadline = min((read.until for read in self.parked.values()), default=FOREVER)
 
-    def _end(self, name: tuple[bytes, int, int]) -> None:
-        one = self.parked.pop(name)
-        query = replace(one.query, revision=max(one.query.revision, self._compared + 1))
-        self.ended.append(replace(one.request, queries=([3, pack(query)],)))
+    def _end(self, name: _Name) -> None:
+        """Queue a parked read for its answer. It skips the revisions that are known to have no news for it."""
+        read = self.parked.pop(name)
+        query = replace(read.query, revision=max(read.query.revision, self._compared + 1))
+        self.ended.append(replace(read.request, queries=([3, pack(query)],)))
 
 
 def _has_news(state: State, query: ReadEvents, bound: bytes) -> bool:
-    """Tell whether the answer would be more than "nothing has happened"."""
-    if query.skip or query.revision < state.history.kept_from or state.revision < query.reached:
+    """Tell whether the answer to a read would be more than "nothing has happened"."""
+    is_continued = query.skip > 0
+    is_compacted = query.revision < state.history.kept_from
+    is_node_behind = state.revision < query.reached
+    if is_continued or is_compacted or is_node_behind:
         return True
-    return any(
-        count == LOOKED_AT_MAX or query.key <= event.item.key < bound
-        for count, event in enumerate(state.history.since(query.revision))
-    )
+    for count, event in enumerate(state.history.since(query.revision)):
+        # After so many events of other keys, the answer tells the client where to continue.
+        if count == LOOKED_AT_MAX or query.key <= event.item.key < bound:
+            return True
+    return False

@@ -11,10 +11,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+import msgspec
+
 from node.kv.commands import ENTRY_HEADER_BYTES, SESSION_NONCE, Opcode, unpack_header
 from node.limits import KIB
 from node.raft.types import Buffer
-from node.wire.client import WriteRequest
+from node.wire.client import LENGTH_BYTES, WriteRequest
 
 LARGE_BYTES: Final = 4 * KIB
 """A smaller write is simply appended again. It takes 33 ms at 125 kB/s."""
@@ -28,8 +30,9 @@ WriteKey = tuple[int, int, int]
 
 
 def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
-    start = 4 * request.count
-    if len(request.body) - start < (bytes_min or ENTRY_HEADER_BYTES):
+    """Return what all attempts of a write have in common; None if it is below `bytes_min`, or has no session."""
+    start = LENGTH_BYTES * request.count
+    if len(request.body) - start < max(bytes_min, ENTRY_HEADER_BYTES):
         return None
     opcode, _, _, _, session, seq, _ = unpack_header(request.body, start)
     if opcode == Opcode.OPEN_SESSION and request.count == 1:
@@ -38,28 +41,36 @@ def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
     return (session, seq, request.count) if session else None
 
 
+class _Noted(msgspec.Struct, frozen=True):
+    """A pending write, with the client and request id of each retry that waits for it."""
+
+    body: Buffer
+    retries: deque[tuple[bytes, int]]
+
+
 class Retries:
     """The noted writes of one group that are accepted and not answered yet."""
 
     def __init__(self) -> None:
-        self.pending: dict[WriteKey, tuple[Buffer, deque[tuple[bytes, int]]]] = {}
+        self.pending: dict[WriteKey, _Noted] = {}
 
     def expect(self, request: WriteRequest, *, bytes_min: int = LARGE_BYTES) -> WriteKey | None:
         """Note an accepted write. If this returns a key, the caller must `take` it with the answer."""
         key = _key_of(request, bytes_min)
         if key is None or key in self.pending:
             return None
-        self.pending[key] = request.body, deque(maxlen=_RETRIES_MAX)
+        self.pending[key] = _Noted(request.body, deque(maxlen=_RETRIES_MAX))
         return key
 
     def join(self, request: WriteRequest) -> bool:
         """Tell whether the same write is pending. Then this request gets its answer too."""
         key = _key_of(request)
-        if key not in self.pending or bytes(self.pending[key][0]) != bytes(request.body):
+        noted = self.pending.get(key) if key else None
+        if noted is None or bytes(noted.body) != bytes(request.body):
             return False
-        self.pending[key][1].append((request.client, request.request_id))
+        noted.retries.append((request.client, request.request_id))
         return True
 
     def take(self, key: WriteKey) -> deque[tuple[bytes, int]]:
         """Forget a write, and return client and request id of its retries."""
-        return self.pending.pop(key)[1]
+        return self.pending.pop(key).retries

@@ -1,4 +1,4 @@
-"""Decides what a node gives up when its disk runs short. The compactor asks at each look.
+"""Decides what a node gives up when its disk runs short. The compactor asks at each check.
 
 Three things take space without being data that a client has stored:
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import closing
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.ports import LogStore, Snapshots
 from node.raft.quorum import is_quorum
@@ -31,23 +31,33 @@ HISTORY_STEP_BYTES: Final = 8 << 20
 """History that one entry drops: at most 32,768 pages, which takes less than an election timeout."""
 
 
+class _Size(NamedTuple):
+    """The size of a snapshot at an index."""
+
+    at_index: Index
+    bytes: int
+
+
 class Shortage:
     """The rules of one node. Main thread."""
 
     def __init__(
         self, groups: Mapping[GroupId, GroupRuntime], store: LogStore, snapshots: Snapshots
     ) -> None:
-        self._groups, self._store, self._snapshots = groups, store, snapshots
-        self._stored: dict[GroupId, tuple[Index, int]] = {}
-        """Index and size of each group's snapshot."""
-        self._needed: dict[GroupId, tuple[Index, int]] = {}
-        """The same for a snapshot at the applied index."""
+        self._groups = groups
+        self._store = store
+        self._snapshots = snapshots
+        self._stored: dict[GroupId, _Size] = {}
+        """The estimated size of each group's snapshot, if this process has written it."""
+        self._needed: dict[GroupId, _Size] = {}
+        """The size of a snapshot at the applied index."""
         self._refusing_since: int | None = None
         self._was_full = False
 
     def check(self, now: int) -> None:
         """Set space aside for the next snapshot, and give up what the disk has no room for."""
-        store, first = self._store, next(iter(self._groups.values()))
+        store = self._store
+        first = next(iter(self._groups.values()))
         store.working.snapshot_bytes = max(map(self._size, self._groups.values()))
         store.working.nodes = len(first.core.membership.voters)
         if self._was_full and not store.disk_full:
@@ -69,25 +79,33 @@ class Shortage:
         return self._pins(group) or replaced >= self._size(group) * 9 // 8 + GAIN_BYTES_MIN
 
     def snapshot_begun(self, group: GroupRuntime) -> None:
-        """Note its estimated size. If we compared an estimate with the file, it might always seem to gain."""
-        self._stored[group.core.config.group] = group.applied, self._size(group)
+        """Note the estimated size of a new snapshot.
+
+        If the next estimate were compared with the size of the file, a new snapshot might always seem to gain space.
+        """
+        self._stored[group.core.config.group] = _Size(group.applied, self._size(group))
 
     def _size(self, group: GroupRuntime) -> int:
+        """Return the estimated size of a snapshot of the present state, which is cached until the state changes."""
         number = group.core.config.group
-        known = self._needed.get(number)
-        if known is None or known[0] != group.applied:
-            known = self._needed[number] = group.applied, group.machine.snapshot_bytes
-        return known[1]
+        cached = self._needed.get(number)
+        if cached is None or cached.at_index != group.applied:
+            cached = _Size(group.applied, group.machine.snapshot_bytes)
+            self._needed[number] = cached
+        return cached.bytes
 
     def _stored_size(self, group: GroupRuntime) -> int:
-        number, index = group.core.config.group, group.snapshot_index
-        if number not in self._stored or self._stored[number][0] != index:
-            file = self._snapshots.open_file(number, index) if index else None
-            if file is None:
-                return 0
-            with closing(file):
-                return file.size()
-        return self._stored[number][1]
+        """Return the size of a group's newest snapshot: our estimate if we have one, or else that of its file."""
+        number = group.core.config.group
+        index = group.snapshot_index
+        noted = self._stored.get(number)
+        if noted is not None and noted.at_index == index:
+            return noted.bytes
+        file = self._snapshots.open_file(number, index) if index else None
+        if file is None:
+            return 0
+        with closing(file):
+            return file.size()
 
     def _pins(self, group: GroupRuntime) -> bool:
         """Tell whether a group has entries in older segments, which are larger than its snapshot."""
@@ -113,13 +131,14 @@ class Shortage:
         core = group.core
         if core.leadership is None:
             return False
-        roomy = [peer for peer, its in group.policy.tenure.peers.items() if not its.is_full]
+        roomy = [peer for peer, state in group.policy.tenure.peers.items() if not state.is_full]
         has_quorum = is_quorum(core.membership, [core.config.node, *roomy])
         return not self._store.share_bytes or not has_quorum
 
     def _shorten_history(self, group: GroupRuntime, now: int) -> None:
         """Drop a part of the history, if it is at least half of a snapshot. Only the first group has one."""
-        core, size = group.core, group.machine.state.history.size
+        core = group.core
+        size = group.machine.state.history.size
         if core.hands_over or group.applied < core.log.last_index:
             return
         if size > GAIN_BYTES_MIN and 2 * size >= self._size(group):

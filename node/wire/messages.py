@@ -10,7 +10,7 @@ use the control channel.
 
 Joined, the pieces of a Relay or RelayReply are a msgpack list of:
 
-    [client's connection, life of the relaying node, [part, …], group, index, term]
+    [client's connection, incarnation of the relaying node, [part, …], group, index, term]
 
 The last three are 0 except in an OK reply to a WRITE. Network faults affect both messages, but a duplicated or
 replayed Relay arrives only once, as over TCP.
