@@ -54,6 +54,8 @@ class Member:
         self.node = NodeId(node)
         self.forwarder = Forwarder(self.node, client)
         self.frame = frame
+        self.is_learner = False
+        """Whether the node is a permanent learner. As in etcd, a new voter that is still catching up is not one."""
         self.revision = 0
         """The highest revision that this gateway has reported."""
         self._client = client
@@ -65,13 +67,17 @@ class Member:
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest state of the cluster. Of leaders, only what the node itself has reported counts."""
-        self.frame, state = frame, frame.node(self.node).group()
+        self.frame = frame
+        self.is_learner = self.node in frame.learners()
         self.forwarder.see(frame)
-        if (timeout_s := self.forwarder.timeout_s + self.margin_s()) != self._timeout_s:
+        timeout_s = self.forwarder.timeout_s + self.margin_s()
+        if timeout_s != self._timeout_s:
             self._timeout_s = timeout_s
             set_timeout(self._client, timeout_s)
-        self._term = state.term if state else self._term
-        if state and state.leader:
+        state = frame.node(self.node).group()
+        if state is not None:
+            self._term = state.term
+        if state is not None and state.leader:
             self._leaderless_since_ms = None
         elif self._leaderless_since_ms is None:
             self._leaderless_since_ms = frame.unix_ms
@@ -105,11 +111,6 @@ class Member:
     def has_leader(self) -> bool:
         """Whether the node knows a leader now."""
         return self.forwarder.has_leader()
-
-    @property
-    def is_learner(self) -> bool:
-        """Whether the node is a permanent learner. A new voter that is still catching up is none, as in etcd."""
-        return self.node in self.frame.learners()
 
     def header(self, revision: int = 0) -> Fields:
         """Return the header of a response. The id of a member is the number of its node."""

@@ -59,6 +59,18 @@ def test_the_timeout_of_a_request_follows_the_timers():
     asyncio.run(story())
 
 
+def test_a_member_is_a_learner_until_a_frame_shows_its_promotion():
+    async def story():
+        as_learner = frame_at(0, leader=1)
+        as_learner.learners = lambda: (2,)
+        member = Member(2, client_with(), as_learner)
+        assert member.is_learner
+        member.see(frame_at(1, leader=1))
+        assert not member.is_learner
+
+    asyncio.run(story())
+
+
 def test_only_a_local_read_is_sent_without_a_leader():
     sent = []
 
