@@ -20,5 +20,5 @@ def check(self: LogGuard, log: Log, now_ns: int) -> bool:
 
 
 if __name__ == "__main__":
-    with patch.object(LogGuard, "look", check):
+    with patch.object(LogGuard, "check", check):
         sys.exit(main())
