@@ -33,7 +33,7 @@ from node.kv.actions import Action, action_of, membership_words
 from node.kv.effects import Effect, Effects
 from node.limits import BATCH_BODY_BYTES_MAX
 from node.raft.types import Buffer
-from node.storage.store import hard_state_of
+from node.storage.records import hard_state_of
 from wal.compression import codec_of, decompress
 from wal.errors import FrameError, WalError
 from wal.frame import Kind, RecordHeader, body_of_hard_state, split_batch_body

@@ -9,8 +9,8 @@ from node.engines.directory import EngineDirectory
 from node.kv.machine import KeyValueMachine
 from node.ports import Loaded, SnapshotError
 from node.raft.types import Index, LogStart, Term
+from node.storage.records import batch_of_record
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
-from node.storage.store import batch_of_record
 from node.wire.compression import BatchCompression
 from wal import BatchRef, GroupLog, LogIdentity, OsFilesystem, Recovered
 from wal.compression import Codec

@@ -63,8 +63,8 @@ from node.kv.chunks import SnapshotTotals
 from node.raft.quorum import is_quorum
 from node.raft.types import LogStart, Membership, NodeId
 from node.storage.guard import read_end
+from node.storage.records import hard_state_of
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
-from node.storage.store import hard_state_of
 from wal import GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
 from wal.recovery import refuse_lost
 from wal.tools.survey import recovered

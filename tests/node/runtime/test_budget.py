@@ -60,7 +60,7 @@ def test_a_log_that_a_voter_needs_is_neither_cut_into_short_segments_nor_copied(
 
 def test_released_batches_leave_the_memory():
     node = Follower(2, BY_WORK)
-    assert max(len(node.store._cached) for _ in writes(node, 10 * BATCHES, 1)) <= 4 * BATCHES
+    assert max(len(node.store._cache._cached) for _ in writes(node, 10 * BATCHES, 1)) <= 4 * BATCHES
 
 
 def test_an_explicit_trailing_log_is_kept_for_each_group():

@@ -84,7 +84,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
         follower.append(BUSY, 1, put_entry(1, seq, b"key %d" % (seq % 10), b"x" * 20_000))
     follower.compactor.policy = EAGER
     full = follower.disk.capacity = follower.disk.used() + 100_000
-    follower.store._check_at = 0
+    follower.store._budget.check_at = 0
     follower.append(BUSY, 1, b"")
     compactor = follower.compactor
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (0, 1)
@@ -94,7 +94,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
     assert not [name for name in follower.disk.listdir(SNAPSHOTS) if name.endswith(".snap")]
     follower.disk.capacity = None
     follower.clock.now += 1_000 * MS
-    follower.store._check_at = 0
+    follower.store._budget.check_at = 0
     follower.run_until_idle()
     follower.turn()
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (1, 1)
@@ -139,7 +139,7 @@ def test_a_log_of_many_small_batches_is_released_in_slices(
 def test_a_tail_that_a_voter_still_needs_moves_and_is_served_from_its_new_place(
     follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.storage.store.CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr("node.storage.cache.CACHE_BYTES_MAX", 0)
     said = [follower.append(QUIET, 1, b"?" * 500, release=False).header for _ in range(8)]
     follower.keep_busy(7)
     assert follower.store.log.stats().bytes_copied > 8 * 500
@@ -249,13 +249,13 @@ def test_nothing_is_copied_while_the_disk_is_full(follower: Follower) -> None:
     follower.compactor.policy = EAGER
     follower.compactor._check()
     follower.disk.capacity = follower.disk.used()
-    follower.store._check_at = 0
+    follower.store._budget.check_at = 0
     follower.turn()
     assert follower.compactor._copies
     assert not follower.compactor.busy
     assert not follower.store.copying
     follower.disk.capacity = None
-    follower.store._check_at = 0
+    follower.store._budget.check_at = 0
     follower.run_until_idle()
     assert follower.store.pinned_segments(QUIET) == 0
 

@@ -6,7 +6,7 @@ import errno
 
 import pytest
 
-import node.storage.store
+import node.storage.budget
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
 from node.raft.types import FOREVER, GroupId, Index, NodeId, Role, Term
@@ -199,7 +199,7 @@ def test_batches_that_are_no_piece_of_a_log_change_nothing(follower, batches):
 
 def test_a_log_with_too_much_queued_takes_no_batches_but_hears_its_leader(follower, monkeypatch):
     """The log itself would refuse at twice as much, and the node would end."""
-    monkeypatch.setattr(node.storage.store, "QUEUED_BYTES_MAX", 100_000)
+    monkeypatch.setattr(node.storage.budget, "QUEUED_BYTES_MAX", 100_000)
     body = b"x" * 60_000
     follower.turn(append_to(2, batch_of(1, 1, body)))
     deadline = follower.multi.next_deadline

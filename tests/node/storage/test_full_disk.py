@@ -11,8 +11,8 @@ import pytest
 from node.kv.commands import Operation, delete, encode, put
 from node.raft.types import Role
 from node.runtime.compaction import CompactionPolicy
+from node.storage.budget import SHARES
 from node.storage.reserve import RESERVE_FILE
-from node.storage.store import SHARES
 from node.wire.client import ReadReply, Refusal, Reply, Status, WriteReply
 from tests.node.rig import (
     MS,

@@ -9,11 +9,13 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-import node.storage.store
+import node.storage.cache
 from node.ports import GroupWrite
 from node.raft.ready import PersistToken
 from node.raft.types import Batch, GroupId, HardState, Index, Membership, NodeId, Term
-from node.storage.store import SLOT_BYTES, WalStore, batch_of_record
+from node.storage.cache import SLOT_BYTES
+from node.storage.records import batch_of_record
+from node.storage.store import WalStore
 from node.wire.codec import batch_builder
 from tests.node.rig import batch_of, open_store
 from tests.wal.support import DIRECTORY, SMALL
@@ -72,7 +74,7 @@ def batches_alive() -> int:
 
 
 def in_memory(store: WalStore, base: int) -> bool:
-    return store._groups[GROUP].by_base[base].batch is not None
+    return store._cache._groups[GROUP].by_base[base].batch is not None
 
 
 # --- the ordinary life of a batch -----------------------------------------------------
@@ -192,7 +194,7 @@ def test_a_cut_in_the_middle_of_a_long_log_leaves_what_is_before_it(rig):
         rig.append(batch_of(1, base, b"%d" % base))
     rig.append(cut=150)
     rig.sync()
-    assert max(rig.store._groups[GROUP].by_base) == 149
+    assert max(rig.store._cache._groups[GROUP].by_base) == 149
     rig.append(batch_of(2, 150, b"new"))
     rig.sync()
     assert rig.body(149).endswith(b"149")
@@ -203,7 +205,7 @@ def test_a_cut_in_the_middle_of_a_long_log_leaves_what_is_before_it(rig):
 
 
 def test_durable_batches_leave_memory_oldest_first_and_are_read_from_the_disk(rig, monkeypatch):
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 8 * (1_000 + SLOT_BYTES))
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", 8 * (1_000 + SLOT_BYTES))
     for base in range(1, 21):
         rig.append(batch_of(1, base, b"%03d" % base * 300))
     assert all(in_memory(rig.store, base) for base in range(1, 21)), "not durable: not forgotten"
@@ -218,7 +220,7 @@ def test_durable_batches_leave_memory_oldest_first_and_are_read_from_the_disk(ri
 def test_the_memory_of_many_small_batches_is_counted_with_what_surrounds_them(rig, monkeypatch):
     """A one-byte put is a batch of 100 bytes and half a KiB of Python objects."""
     budget = 200 * (SLOT_BYTES + 69)
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", budget)
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", budget)
     others = batches_alive()
     for base in range(1, 2_001):
         rig.append(batch_of(1, base, b"x"))
@@ -229,13 +231,13 @@ def test_the_memory_of_many_small_batches_is_counted_with_what_surrounds_them(ri
 
 
 def test_cut_batches_leave_memory_too(rig, monkeypatch):
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 3_000)
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", 3_000)
     others = batches_alive()
     for term in range(1, 400):
         rig.append(batch_of(term, 1, b"x" * 500), cut=1 if term > 1 else None)
         rig.sync()
     assert batches_alive() - others < 10
-    assert len(rig.store._cached) < 10
+    assert len(rig.store._cache._cached) < 10
 
 
 # --- failures -------------------------------------------------------------------------
@@ -268,7 +270,7 @@ def test_a_failure_of_the_logs_own_records_is_a_failure(rig):
 
 
 def test_damage_on_the_disk_is_found_when_a_batch_is_read(rig, monkeypatch):
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", 0)
     rig.append(batch_of(1, 1, b"precious"))
     rig.sync()
     segment = f"{DIRECTORY}/00000001.wal"
@@ -343,7 +345,7 @@ FIRST = range(1, 4)
 
 def quiet_and_busy(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Group 7 says three things; then group 0 fills several segments. Nothing stays in memory."""
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", 0)
     batches = tuple(batch_of(1, base, b"quiet %d" % base, group=QUIET) for base in FIRST)
     rig.store.append([GroupWrite(QUIET, None, batches, HardState(Term(1)), TOKEN)])
     keep_busy(rig, 1)
@@ -396,7 +398,7 @@ def test_a_batch_is_readable_while_the_log_gives_back_where_it_lay(rig, monkeypa
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
     assert rig.store.completions() == [], "a copy has no number"
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
-    assert all(slot.batch is None for slot in rig.store._groups[QUIET].by_base.values())
+    assert all(slot.batch is None for slot in rig.store._cache._groups[QUIET].by_base.values())
 
 
 def test_what_is_in_the_head_or_not_durable_is_not_copied(rig, monkeypatch):
@@ -449,12 +451,12 @@ def test_a_batch_that_moves_is_not_forgotten_half_way(rig, monkeypatch):
     keep_busy(rig, 1)
     rig.store.release(GROUP, Index(30), Term(1))
     move(rig, 1, 2, 3)
-    monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr(node.storage.cache, "CACHE_BYTES_MAX", 0)
     assert rig.store.completions() == []
     rig.driver.drain()
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
     rig.store.completions()
-    assert all(slot.batch is None for slot in rig.store._groups[QUIET].by_base.values())
+    assert all(slot.batch is None for slot in rig.store._cache._groups[QUIET].by_base.values())
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
 
 

@@ -319,7 +319,7 @@ def test_a_retry_of_a_large_write_in_the_same_turn_is_answered_but_not_appended(
 
 
 def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
-    monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 1 << 30)
+    monkeypatch.setattr("node.storage.cache.UNCACHED_BYTES_MIN", 1 << 30)
     runtime = rig.node.runtime
     for number in (8, 9):
         request = write_of(bytes([number]) * 70_000, request_id=number)

@@ -58,7 +58,7 @@ from node.raft.types import (
     Term,
 )
 from node.runtime.timers import Rules
-from node.storage.store import hard_state_of
+from node.storage.records import hard_state_of
 from node.storage.transfer import SnapshotTransfer
 from node.tracing.messages import MessageTrace
 from node.wire.messages import Parcel, SnapshotPart

@@ -10,7 +10,7 @@ from cluster.testing.sim.campaigns.campaign import SeedFailure, run_seed
     [pytest.param(4, marks=pytest.mark.long(3)), pytest.param(400, marks=pytest.mark.long(300))],
 )
 def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
-    monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)
+    monkeypatch.setattr("node.storage.cache.UNCACHED_BYTES_MIN", 0)
     monkeypatch.setattr("wal.preallocation.LARGE_BYTES", 0)
     for seed in range(1, seeds + 1):
         outcome = run_seed(seed, profile="swarm")
