@@ -7,12 +7,12 @@ an older copy it would forget entries that it acknowledged, and could vote twice
 down beside its directory how far its log was durable. Positions only grow: a log that ends before this
 one is an older copy, was emptied, or lost its end. It is refused (docs/contributing/adr/0010).
 
-The position is written before the writes that made it durable are acknowledged: the first of each life
-and of each segment always, and synced; later ones once in `INTERVAL_NS`, and at a clean stop. A crash
-may leave an older position there. That one is still true, so a healthy node is never refused.
+That file is the *note*. The first position of each incarnation and of each segment is written and synced
+before the node acknowledges the write. Later ones are written once in `INTERVAL_NS`, and at a clean stop. A
+crash may leave an older position in the note. That one is still true, so a healthy node is never refused.
 
-The guard also checks that the log's file still exists (`wal.guard`). If its own note was removed, it
-writes it anew: the node lives, so what it knows is true.
+The guard also checks that the log's file still exists (`wal.guard`). If the note was removed, the guard
+writes it again, because a running node knows the true position.
 """
 
 from __future__ import annotations
@@ -92,7 +92,9 @@ class LogGuard:
         self._gone_at: int | None = None
         """When the note was first found missing."""
         self._synced_segment = 0
+        """The segment of the last position that was synced to the note."""
         self._note_at = 0
+        """When `reached` writes the note again (ns)."""
         self.check_at = 0
         """When `check` is due (ns)."""
         self._watch = SegmentWatch("the node")
@@ -107,23 +109,26 @@ class LogGuard:
         )
 
     def reached(self, end: int) -> None:
-        """Note that the log is durable up to `end`.
+        """Record that the log is durable up to `end`, if that is in a new segment or the interval has passed.
 
-        Called before any acknowledgement, on any single thread.
+        The store calls this before any acknowledgement, always on the same thread.
         """
-        if number_of_position(end) != self._synced_segment or time.monotonic_ns() >= self._note_at:
+        is_new_segment = number_of_position(end) != self._synced_segment
+        if is_new_segment or time.monotonic_ns() >= self._note_at:
             self._note(end)
 
     def _note(self, end: int) -> None:
+        """Write a position to the note. Sync the note if it is the first position in its segment."""
         if not offset_of_position(end):
             return  # the first segment is being created
+        segment = number_of_position(end)
         # If this fails, the old content is still true: it only proves less.
         with self._writing, contextlib.suppress(OSError):
             self._noted = max(self._noted, end)
             os.pwrite(self._descriptor, _line(self._noted).encode(), 0)
-            if number_of_position(end) != self._synced_segment:
+            if segment != self._synced_segment:
                 datasync(self._descriptor)
-                self._synced_segment = number_of_position(end)
+                self._synced_segment = segment
         self._note_at = time.monotonic_ns() + INTERVAL_NS
 
     def _is_there(self) -> bool:
@@ -145,7 +150,7 @@ class LogGuard:
             self._descriptor = descriptor
 
     def check(self, log: Log, now_ns: int) -> bool:
-        """Check, once in `INTERVAL_NS`, that log and note still exist. Tell whether it was time.
+        """Check that the log and the note still exist, once in `INTERVAL_NS`. Return whether the check ran.
 
         Raises LostLogError if the file that `log` is written to was removed. Main thread.
         """
@@ -167,10 +172,11 @@ class LogGuard:
         """Note the end of the log durably, and close the file."""
         if not self._is_there():
             self._renew(end)
-        self._synced_segment = 0
+        self._synced_segment = 0  # makes `_note` sync
         self._note(end)
         os.close(self._descriptor)
 
 
 def _line(position: int) -> str:
+    """Return the text of a note. Its length is fixed, so that it can be overwritten in place."""
     return f"{number_of_position(position):08d} {offset_of_position(position):010d}\n"

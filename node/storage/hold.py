@@ -23,7 +23,7 @@ _RETRY_S: Final = 0.01
 
 @contextmanager
 def hold_files(cluster_dir: Path) -> Iterator[None]:
-    """Keep all records in the files that are not trimmed or replaced by now. Raises OSError."""
+    """Stop the nodes and the archiver from deleting records until the block ends. Raises OSError."""
     deadline = time.monotonic() + WAIT_S
     with forks.opened(cluster_dir) as descriptor:
         while not _try_lock(descriptor, fcntl.LOCK_SH):
@@ -35,7 +35,7 @@ def hold_files(cluster_dir: Path) -> Iterator[None]:
 
 
 def is_held(cluster_dir: Path) -> bool:
-    """Tell whether a deletion must be tried again later. Call it after choosing what to delete."""
+    """Tell whether a backup holds the files, so that a deletion must wait. Call it after choosing what to delete."""
     try:
         with forks.opened(cluster_dir) as descriptor:
             return not _try_lock(descriptor, fcntl.LOCK_EX)

@@ -18,29 +18,37 @@ PIECE_BYTES_MAX: Final = 4 << 20
 PIECE_S_MIN: Final = 0.005
 """A turn of the node's main loop may take as long, so shorter pieces would gain nothing."""
 _STRETCH: Final = 1.5
-_RECENT: Final = 8
+"""A piece may take this many times as long as the shortest sync."""
+_RECENT_SYNCS: Final = 8
 
 
 class SnapshotPace:
-    """For one snapshot. `logged` is a counter of the bytes that the node's logs have written."""
+    """The piece size for one snapshot. `logged` is the total of the bytes that the node's logs have written."""
 
     def __init__(self, logged: int) -> None:
         self.piece_bytes = PIECE_BYTES_MIN
-        self._logged, self._shortest_s, self._bytes_per_s = logged, inf, 0.0
+        self._logged = logged
+        self._shortest_s = inf
+        self._best_bytes_per_s = 0.0
         self._idle_s = 0.0
-        self._recent_s = deque[float](maxlen=_RECENT)
+        """The time of the syncs since the logs last wrote anything."""
+        self._recent_s = deque[float](maxlen=_RECENT_SYNCS)
 
     def synced(self, size: int, seconds: float, logged: int) -> None:
-        """Choose the next piece, after a sync of `size` bytes and the rest that follows it."""
-        grown, self._logged = logged - self._logged, logged
+        """Choose the size of the next piece, after a sync of `size` bytes that took `seconds`."""
+        log_growth = logged - self._logged
+        self._logged = logged
         self._shortest_s = min(self._shortest_s, seconds)
-        self._bytes_per_s = max(self._bytes_per_s, size / max(seconds, 1e-6))
-        self._idle_s = 0 if grown else self._idle_s + seconds
-        self._recent_s.append(seconds)  # the disk may have become slower since its best time
-        # The longer the logs have been idle, the less likely a piece delays anything.
+        self._best_bytes_per_s = max(self._best_bytes_per_s, size / max(seconds, 1e-6))
+        self._idle_s = 0 if log_growth else self._idle_s + seconds
+        self._recent_s.append(seconds)
         piece_s = max(
-            PIECE_S_MIN, _STRETCH * self._shortest_s, min(self._recent_s) / 2, self._idle_s
+            PIECE_S_MIN,
+            _STRETCH * self._shortest_s,
+            min(self._recent_s) / 2,  # the disk may have become slower since its best time
+            self._idle_s,  # the longer the logs are idle, the less likely a piece delays them
         )
         # Under any load, this snapshot must end before the next one is due.
-        wanted = max(int(self._bytes_per_s * piece_s), grown // LOG_STATES)
-        self.piece_bytes = min(max(PIECE_BYTES_MIN, wanted), PIECE_BYTES_MAX)
+        bytes_to_keep_up = log_growth // LOG_STATES
+        wanted = max(PIECE_BYTES_MIN, int(self._best_bytes_per_s * piece_s), bytes_to_keep_up)
+        self.piece_bytes = min(wanted, PIECE_BYTES_MAX)

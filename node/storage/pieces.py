@@ -32,6 +32,7 @@ class PieceWindow:
         self.got = 0
         """Bytes that arrived, without a gap."""
         self._asked = 0
+        """The offset of the next request."""
         self._requests: dict[int, _Request] = {}
         """By offset."""
         self._piece_bytes = piece_bytes
@@ -44,8 +45,14 @@ class PieceWindow:
     def requests(self, size: int) -> list[tuple[int, int]]:
         """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
         new = []
-        while len(self._requests) < PIECES_UNDER_WAY and self._asked < (size or 1):
-            length = min(self._piece_bytes, size - self._asked if size else FIRST_BYTES)
+        while len(self._requests) < PIECES_UNDER_WAY:
+            if size:
+                wanted = size - self._asked
+            else:  # only the first piece, whose answer tells the size
+                wanted = 0 if self._asked else FIRST_BYTES
+            if wanted <= 0:
+                break
+            length = min(self._piece_bytes, wanted)
             self._requests[self._asked] = _Request(length)
             new.append((self._asked, length))
             self._asked += length
@@ -58,15 +65,19 @@ class PieceWindow:
     def take(self, offset: int, content: bytes) -> list[bytes]:
         """Take an answer. Return the pieces that continue the file now."""
         request = self._requests.get(offset)
-        if request is None or request.length != len(content):
+        is_requested_piece = request is not None and request.length == len(content)
+        if not is_requested_piece:
             if offset != self.got:
-                return []
-            self._requests.clear()  # the probe was faster
-            self._asked = self.got = offset + len(content)
+                return []  # a late or repeated answer
+            # The answer to a probe has overtaken the pieces, so they were lost. Ask again from here.
+            self._requests.clear()
+            self.got += len(content)
+            self._asked = self.got
             return [content]
-        request.content = content
+        self._requests[offset].content = content
         pieces = []
         while self.got in self._requests and self._requests[self.got].content:
-            pieces.append(self._requests.pop(self.got).content)
-            self.got += len(pieces[-1])
+            piece = self._requests.pop(self.got).content
+            pieces.append(piece)
+            self.got += len(piece)
         return pieces

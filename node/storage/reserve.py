@@ -29,9 +29,11 @@ class SnapshotReserve:
         self._fs = fs
         self._directory = directory
         self._size = size
-        self._refused = False
+        self._last_had_no_space = False
+        """Whether the last snapshot failed for lack of space."""
 
     def _length(self, name: str = RESERVE_FILE) -> int:
+        """Return the size of a file in the directory; 0 if it cannot be opened."""
         try:
             with closing(self._fs.open_read(f"{self._directory}/{name}")) as file:
                 return file.size()
@@ -39,29 +41,38 @@ class SnapshotReserve:
             return 0
 
     def refill(self) -> list[Operation]:
-        """Return operations that add what the reserve lacks."""
-        length = self._size and self._length()
+        """Return the operations that bring the reserve back to its full size."""
+        if not self._size:
+            return []
+        length = self._length()
         if length >= self._size:
             return []
         fill = ZeroFill(RESERVE_FILE, length, self._size - length)
         return [fill] if length else [Create(RESERVE_FILE), fill]
 
     def begin(self, name: str) -> tuple[Operation, int]:
-        """Return the operation that begins a snapshot's file, and the bytes that it borrows."""
-        length = self._size and self._length()
-        if length and (self._refused or self._fs.space(self._directory).free < self._size):
+        """Return the operation that creates a snapshot's file, and the bytes that it borrows from the reserve.
+
+        On a full disk, the reserve itself becomes that file.
+        """
+        length = self._length() if self._size else 0
+        if length and self._is_disk_full():
             return Rename(RESERVE_FILE, name), length
         return Create(name), 0
 
+    def _is_disk_full(self) -> bool:
+        return self._last_had_no_space or self._fs.space(self._directory).free < self._size
+
     def discard(self, name: str, borrowed: int) -> list[Operation]:
-        """Return operations that remove an unfinished snapshot, and keep what it has borrowed."""
+        """Return the operations that remove an unfinished snapshot. Its `borrowed` bytes become the reserve again."""
         if not borrowed:
             return [Unlink(name)]
         return [Truncate(name, borrowed), Rename(name, RESERVE_FILE)]
 
     def reclaim(self, name: str) -> None:
-        """Remove an unfinished snapshot of an earlier process, or make it the reserve."""
-        path, length = f"{self._directory}/{name}", min(self._size, self._length(name))
+        """Remove an unfinished snapshot of an earlier process. If it is larger than the reserve, reuse it as that."""
+        path = f"{self._directory}/{name}"
+        length = min(self._size, self._length(name))
         if length <= self._length():
             self._fs.unlink(path)
             return
@@ -70,5 +81,5 @@ class SnapshotReserve:
         self._fs.rename(path, f"{self._directory}/{RESERVE_FILE}")
 
     def ended(self, error: Exception | None) -> None:
-        """Note how a snapshot ended."""
-        self._refused = isinstance(error, OSError) and is_no_space(error)
+        """Note how a snapshot ended. After a lack of space, the next one uses the reserve."""
+        self._last_had_no_space = isinstance(error, OSError) and is_no_space(error)

@@ -8,8 +8,8 @@
 
 A file is written as `….tmp`, synced, renamed and its directory synced: a name that ends in
 `.snap` is complete or damaged, never half-written. Older snapshots of the group are removed after.
-The log releases its prefix only when the snapshot is durable, and was read back as a start reads it:
-what a start would refuse must not replace the log.
+The log releases its prefix only after the snapshot is durable and has been read back and verified.
+Otherwise a damaged snapshot could replace the log, and the node could not start again.
 
 A node that is far behind gets the file of its leader (`node.storage.transfer`). It is written as it
 came, with a header of this node, and passes the same checks before it gets its name.
@@ -68,7 +68,7 @@ _CRC: Final = Struct("<I")
 _END: Final = 0xFFFF_FFFF
 _NAME: Final = re.compile(r"(\d{6,})-(\d{16,})\.snap")
 SYNC_BYTES: Final = PIECE_BYTES_MAX
-"""A snapshot is synced after so many bytes at the latest. `OperationThread` adds syncs between these."""
+"""The most bytes of a snapshot between two syncs. `OperationThread` adds further syncs."""
 
 Done = Callable[[Exception | None], None]
 
@@ -84,12 +84,14 @@ class OperationRunner(Protocol):
 
 
 class OperationThread:
-    """An `OperationRunner` on its own thread, which rests after each sync. The module text explains it."""
+    """An `OperationRunner` on its own thread. It pauses after each sync, to leave the disk to the log."""
 
     def __init__(self, io: SegmentIO, *, logged: Callable[[], int] = lambda: 0) -> None:
         """Start the thread. `logged` counts the bytes that the logs on the same disk have written."""
-        self._io, self._logged = io, logged
-        self._pace, self._unsynced = SnapshotPace(0), 0
+        self._io = io
+        self._logged = logged
+        self._pace = SnapshotPace(0)
+        self._unsynced = 0
         self._queue: queue.SimpleQueue[tuple[Sequence[Operation], Done | None] | None] = (
             queue.SimpleQueue()
         )
@@ -109,6 +111,7 @@ class OperationThread:
         self._io.close()
 
     def _work(self) -> None:
+        """Perform the queued lists until `close`. An error skips the rest of its list."""
         while not self._closing.is_set():
             task = self._queue.get()
             if task is None:
@@ -129,27 +132,30 @@ class OperationThread:
                 done(failure)
 
     def _write(self, write: Write) -> None:
-        """Write, and sync whenever a piece is full."""
-        if not write.offset:
-            self._pace, self._unsynced = SnapshotPace(self._logged()), 0
-        while write.size > (room := self._pace.piece_bytes - self._unsynced):
-            if self._closing.is_set():
+        """Perform a write in parts, with a sync whenever the unsynced bytes reach the piece size."""
+        if write.offset == 0:  # a new snapshot begins
+            self._pace = SnapshotPace(self._logged())
+            self._unsynced = 0
+        while not self._closing.is_set():
+            room = self._pace.piece_bytes - self._unsynced
+            if write.size <= room:
                 break
             buffers = write.buffers
-            whole = memoryview(buffers[0] if len(buffers) == 1 else b"".join(buffers))
+            content = memoryview(buffers[0] if len(buffers) == 1 else b"".join(buffers))
             if room:
-                self._io.perform(Write(write.name, write.offset, (whole[:room],), room))
-            write = Write(write.name, write.offset + room, (whole[room:],), write.size - room)
+                self._io.perform(Write(write.name, write.offset, (content[:room],), room))
             seconds = self._sync(Sync(write.name))
             self._pace.synced(self._pace.piece_bytes, seconds, self._logged())
+            write = Write(write.name, write.offset + room, (content[room:],), write.size - room)
         self._io.perform(write)
         self._unsynced += write.size
 
     def _sync(self, sync: Sync) -> float:
-        """Sync and rest. Return the seconds of the sync."""
+        """Sync, then pause for as long as the sync took. Return that time in seconds."""
         began = time.monotonic()
         self._io.perform(sync)
-        seconds, self._unsynced = time.monotonic() - began, 0
+        seconds = time.monotonic() - began
+        self._unsynced = 0
         self._closing.wait(min(seconds, REST_S_MAX))
         return seconds
 
@@ -181,15 +187,18 @@ class SnapshotWriter:
         self._begin()
 
     def _begin(self) -> None:
-        header = self._store.header(self._group, self._place)
-        first, self._borrowed = self._store.reserve.begin(self._temporary)
-        self._write([first], header)
+        self._create_file(self._store.header(self._group, self._place))
+
+    def _create_file(self, *buffers: bytes) -> None:
+        """Queue the creation of the temporary file, and its first bytes."""
+        create, self._borrowed = self._store.reserve.begin(self._temporary)
+        self._write([create], *buffers)
 
     @property
     def queued_bytes(self) -> int:
         """Bytes that were queued and are not written yet.
 
-        The runner's thread only adds to the written ones.
+        This needs no lock: the main thread changes only `_queued`, and the runner's only `_written`.
         """
         return self._queued - self._written
 
@@ -206,7 +215,7 @@ class SnapshotWriter:
         self._write([], _CHUNK.pack(len(chunk), crc), chunk)
 
     def finish(self) -> None:
-        """Queue the end. The completion follows in `SnapshotStore.completions`.
+        """Queue the trailer. `done` is set when the snapshot is durable, or has failed.
 
         The file gets its name only after everything before was written successfully. If a part found no
         space, neither the rename nor the removal of older snapshots may follow.
@@ -214,27 +223,31 @@ class SnapshotWriter:
         self._end(_TRAILER.pack(_END, self._crc, self._chunks))
 
     def _end(self, *buffers: bytes) -> None:
+        """Queue the last bytes, and publish the file once they are written."""
         older = self._store.older(self._group, self._name)
         self._write([], *buffers, then=lambda: self._publish(older))
 
     def _publish(self, older: Sequence[str]) -> None:
-        """Give the file its name, if it is complete and can be read. On the runner's thread."""
+        """Verify the file, give it its final name, and remove the `older` snapshots. Runner's thread."""
+        if self._failed is None:
+            self._failed = self._store.fault_of(self._temporary, self._group)
+        if self._failed is not None:
+            self._finished(self._failed)
+            return
+        truncate = Truncate(self._temporary, self._offset)  # a borrowed reserve may be longer
+        if self._borrowed:
+            # Refill the reserve right after the truncation. During the sync, other writers would
+            # take the freed space.
+            self._borrowed = 0
+            self._store.runner.run([truncate, *self._store.reserve.refill()], None)
         operations: list[Operation] = [
-            Truncate(self._temporary, self._offset),  # the reserve may be longer
+            truncate,
             Sync(self._temporary),
             Rename(self._temporary, self._name),
             SyncDir(),
             *(Unlink(name) for name in older),
         ]
-        if self._failed is None:
-            self._failed = self._store.fault_of(self._temporary, self._group)
-        if self._failed is None:
-            if self._borrowed:  # before the sync, during which others would take the space
-                self._borrowed = 0
-                self._store.runner.run([operations[0], *self._store.reserve.refill()], None)
-            self._store.runner.run(operations, self._finished)
-        else:
-            self._finished(self._failed)
+        self._store.runner.run(operations, self._finished)
 
     def drop(self) -> None:
         """Give up, and remove what was written."""
@@ -245,6 +258,7 @@ class SnapshotWriter:
     def _write(
         self, before: list[Operation], *buffers: bytes, then: Callable[[], None] | None = None
     ) -> None:
+        """Queue the operations `before`, and a write at the end of the file. `then` runs even after an error."""
         size = sum(len(buffer) for buffer in buffers)
         operations = [*before, Write(self._temporary, self._offset, buffers, size)]
         self._offset += size
@@ -263,6 +277,7 @@ class SnapshotWriter:
         self._store.runner.run(operations, written)
 
     def _finished(self, error: Exception | None) -> None:
+        """Clean up, and report the outcome to the main thread. Runner's thread."""
         if error is not None:
             self.drop()
         self._store.reserve.ended(error)
@@ -287,11 +302,13 @@ class ReceivedSnapshot(SnapshotWriter):
             self._write([], chunk)
         else:
             header = self._store.adopted_header(chunk, self._group, self._place)
-            first, self._borrowed = self._store.reserve.begin(self._temporary)
-            self._write([first], header, chunk[len(header) :])
+            self._create_file(header, chunk[len(header) :])
 
     def allocate(self, size: int) -> None:
-        """See `FetchSink.allocate`. The check comes first, or the attempt would take the last space from the logs."""
+        """Reserve the space for the whole file, or fail the snapshot.
+
+        The free space is checked first, because a failing allocation would take the last space from the logs.
+        """
         room = self._store.free_bytes() + max(self._borrowed, self._offset)
         if size > room:
             text = f"it needs {size:,} bytes, and the disk has {room:,} free"
@@ -299,7 +316,8 @@ class ReceivedSnapshot(SnapshotWriter):
             return
 
         def allocated(error: Exception | None) -> None:
-            self._failed, self.is_allocating = self._failed or error, False
+            self._failed = self._failed or error
+            self.is_allocating = False  # last, so that the main thread cannot miss the error
             self._store.wake()
 
         self.is_allocating = True
@@ -417,13 +435,13 @@ class SnapshotStore:
         # A newer one may have replaced it just now. The newer one gets its name before this one is
         # removed.
         try:
-            names = [each for each in os.listdir(self._directory) if _NAME.fullmatch(each)]
+            stored = [other for other in os.listdir(self._directory) if _NAME.fullmatch(other)]
         except FileNotFoundError:
             return False
-        return any(_group_of(each) == group and each > name for each in names)
+        return any(_group_of(other) == group and other > name for other in stored)
 
     def fault_of(self, name: str, group: GroupId) -> Exception | None:
-        """Read a whole file as a start does; return what is wrong with it, or None."""
+        """Verify a whole snapshot file, as loading it would. Return the error, or None if it is intact."""
         try:
             for _ in self._load(name, group).chunks:
                 pass
@@ -436,13 +454,14 @@ class SnapshotStore:
         return None
 
     def _load(self, name: str, group: GroupId) -> Loaded:
+        """Open a snapshot, and check that it belongs to this node and group."""
         path = f"{self._directory}/{name}"
         header, loaded = open_snapshot(self._fs.open_read(path), path)
         self._check_owner(header, path, group, self._identity.node)
         return loaded
 
     def adopted_header(self, first: bytes, group: GroupId, place: LogStart) -> bytes:
-        """Return our header for another node's snapshot, given the first piece of its file."""
+        """Check the header in the `first` piece of another node's snapshot. Return it with this node as the owner."""
         path = f"{self._directory}/{_file_name(group, place.index)}"
         found = read_header(first, path)
         self._check_owner(found, path, group, None)
@@ -472,15 +491,16 @@ class SnapshotStore:
         try:
             names = self._fs.listdir(self._directory)
         except FileNotFoundError:
-            return []  # it was removed: the node makes it anew
+            return []  # the directory was removed; the node creates it again
         return [name for name in names if _NAME.fullmatch(name)]
 
     def _check_owner(
         self, header: SnapshotHeader, path: str, group: GroupId, owner: int | None
     ) -> None:
         """Refuse a snapshot of another group, cluster or node. `owner` None: any node."""
-        foreign = header.owner.cluster_id != self._identity.cluster_id
-        if header.group != group or foreign or owner not in (header.owner.node, None):
+        is_other_cluster = header.owner.cluster_id != self._identity.cluster_id
+        is_other_node = owner is not None and header.owner.node != owner
+        if header.group != group or is_other_cluster or is_other_node:
             raise SnapshotError(path, "it belongs to another group, node or cluster")
 
 
@@ -515,7 +535,8 @@ def open_snapshot(file: ReadFile, path: str) -> tuple[SnapshotHeader, Loaded]:
     except BaseException:
         file.close()
         raise
-    chunks, membership = _read_chunks(file, path), None
+    chunks = _read_chunks(file, path)
+    membership = None
     if header.version >= _MEMBERSHIP_SINCE:
         try:
             membership = unpack_membership(next(chunks, b""))
@@ -527,7 +548,8 @@ def open_snapshot(file: ReadFile, path: str) -> tuple[SnapshotHeader, Loaded]:
 def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
     """Yield the checked chunks of a snapshot. Raises SnapshotError at the first damaged one."""
     offset = _HEADER.size + _CRC.size
-    total = chunks = 0
+    total_crc = 0
+    chunk_count = 0
     try:
         while True:
             head = file.pread(_TRAILER.size, offset)
@@ -535,7 +557,7 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
                 raise SnapshotError(path, f"truncated at byte {offset}")
             length, crc = _CHUNK.unpack_from(head)
             if length == _END:
-                if head != _TRAILER.pack(_END, total, chunks):
+                if head != _TRAILER.pack(_END, total_crc, chunk_count):
                     raise SnapshotError(path, "the trailer does not match the chunks")
                 return
             if length > SNAPSHOT_CHUNK_BYTES_MAX:
@@ -546,8 +568,8 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
                 raise SnapshotError(
                     path, f"bad chunk at byte {offset} (stored {crc:08x}, computed {computed:08x})"
                 )
-            total = crc32c(_CRC.pack(crc), total)
-            chunks += 1
+            total_crc = crc32c(_CRC.pack(crc), total_crc)
+            chunk_count += 1
             offset += _CHUNK.size + length
             yield data
     finally:
@@ -555,14 +577,15 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
 
 
 def _counted(
-    chunks: Iterator[bytes], size: int, tell: Callable[[int, int], None]
+    chunks: Iterator[bytes], size: int, report: Callable[[int, int], None]
 ) -> Iterator[bytes]:
-    done = 0
+    """Yield the chunks, and report the progress as (bytes read, `size`)."""
+    read_bytes = 0
     for chunk in chunks:
-        tell(done, size)
+        report(read_bytes, size)
         yield chunk
-        done += len(chunk)
-    tell(size, size)
+        read_bytes += len(chunk)
+    report(size, size)
 
 
 def _file_name(group: int, index: int) -> str:

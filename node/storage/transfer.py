@@ -5,7 +5,7 @@ Theory of operation
 The leader only offers its newest snapshot (`SnapshotOffer`). The node that needs it fetches the file
 piece by piece and decides the pace: it asks for more only while few pieces are under way and few
 wait for its disk. So a slow disk slows down the copying and nothing else. A piece that is still crossing
-a narrow link (`node.transport.pacer`) counts as no silence, at either end.
+a slow link (`node.transport.pacer`) keeps the timeouts of both ends from expiring.
 
 The sender keeps the file open. So it can send the rest of a snapshot that a newer one has replaced,
 and also when it no longer leads. The receiver stays with a file as long as its sender is heard.
@@ -29,7 +29,7 @@ from __future__ import annotations
 import errno
 from collections import deque
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.ports import (
     FetchSink,
@@ -59,7 +59,7 @@ RETRY_NS_MIN: Final = 1_000_000_000
 RETRY_NS_MAX: Final = 8_000_000_000
 """Pause after a failure, for example on a full disk."""
 SLOW_RETRY_FACTOR: Final = 10
-"""On slow hardware, the pause may grow to so many times the length of the failed attempt."""
+"""On slow hardware, the pause may grow to this multiple of the duration of the failed attempt."""
 STUCK_NS: Final = 10_000_000_000
 """A fetch is stuck if nothing has arrived or was written in this time."""
 LENT_NS: Final = 10_000_000_000
@@ -77,7 +77,18 @@ class _Lent:
     file: ReadFile
     asked_at: int
     verify_at: int = NEVER
+    """The earliest time at which a fetch from the start causes another verification."""
     verify_ns: int = VERIFY_NS
+
+
+class _Backoff(NamedTuple):
+    """The pause of a group whose last fetch failed."""
+
+    pause_ns: int
+    retry_at: int
+
+
+_NO_BACKOFF: Final = _Backoff(0, NEVER)
 
 
 @dataclass(slots=True)
@@ -89,6 +100,7 @@ class Fetch:
     place: LogStart
     sink: FetchSink
     heard_at: int
+    """When a piece last arrived, or the receiver itself held back its requests."""
     window: PieceWindow
     began_at: int
     moved_at: int
@@ -99,7 +111,7 @@ class Fetch:
     offered_at: int = NEVER
     """When the source last offered any snapshot."""
     repeated_at: int = 0
-    """When it last sent a probe."""
+    """When the receiver last sent a probe."""
     finished: bool = False
     """Whether nothing more is needed from the sender. The file may still be written and checked."""
 
@@ -145,8 +157,7 @@ class SnapshotTransfer:
         self._is_crossing = is_crossing
         self.lent: dict[NodeId, _Lent] = {}
         self._offered_at = NEVER
-        self._pauses: dict[GroupId, tuple[int, int]] = {}
-        """For each group whose last fetch failed: the length of its pause, and when it ends (ns)."""
+        self._backoffs: dict[GroupId, _Backoff] = {}
         self._begin_at = NEVER
         """Until then no group fetches, because a failed attempt has used the network."""
         self.refusal = ""
@@ -159,36 +170,58 @@ class SnapshotTransfer:
 
         Only the newest snapshot of a group is opened. Any other one is removed or damaged.
         """
-        group, index = message.group, message.index
-        head = (group, self._node, message.sender, Term(0), index, message.offset)
+        size, content = self._read_piece(message, now, is_newest=is_newest)
+        return SnapshotPart(
+            message.group,
+            self._node,
+            message.sender,
+            Term(0),
+            message.index,
+            message.offset,
+            size,
+            content,
+        )
 
-        def note(error: object) -> None:
+    def _read_piece(
+        self, message: SnapshotFetch, now: int, *, is_newest: bool
+    ) -> tuple[int, bytes]:
+        """Return the size of the requested file and the piece; (0, b"") if it is not available."""
+        group = message.group
+        index = message.index
+        peer = message.sender
+
+        def note_damage(error: Exception | str | None) -> None:
             if error is not None:
                 self.damaged.append((group, index, str(error)))
 
-        lent = self.lent.get(message.sender)
+        lent = self.lent.get(peer)
         if lent is None or (lent.group, lent.index) != (group, index):
-            self._take_back(message.sender)
-            file = self.snapshots.open_file(group, index) if is_newest else None
+            self._take_back(peer)
+            if not is_newest:
+                return 0, b""
+            file = self.snapshots.open_file(group, index)
             if file is None:
-                note("it cannot be opened" if is_newest else None)
-                return SnapshotPart(*head, 0, b"")
-            lent = self.lent[message.sender] = _Lent(group, index, file, now)
+                note_damage("it cannot be opened")
+                return 0, b""
+            lent = _Lent(group, index, file, asked_at=now)
+            self.lent[peer] = lent
         lent.asked_at = now
-        if not message.offset and now >= lent.verify_at:
-            lent.verify_at, lent.verify_ns = now + lent.verify_ns, 2 * lent.verify_ns
-            self.snapshots.verify(group, index, note)
+        # A peer that starts again may have refused the file as damaged.
+        if message.offset == 0 and now >= lent.verify_at:
+            lent.verify_at = now + lent.verify_ns
+            lent.verify_ns *= 2
+            self.snapshots.verify(group, index, note_damage)
+        length = min(message.length or self._piece_bytes, self._piece_bytes)
         try:
-            length = min(message.length or self._piece_bytes, self._piece_bytes)
-            return SnapshotPart(*head, lent.file.size(), lent.file.pread(length, message.offset))
+            return lent.file.size(), lent.file.pread(length, message.offset)
         except OSError as error:  # a bad sector here is no reason to stop this node
-            note(error)
-            self._take_back(message.sender)
-            return SnapshotPart(*head, 0, b"")
+            note_damage(error)
+            self._take_back(peer)
+            return 0, b""
 
-    def withdraw(self, group: GroupId, index: Index, why: str) -> None:
+    def withdraw(self, group: GroupId, index: Index, reason: str) -> None:
         """Stop lending a damaged snapshot."""
-        self.last_damage = f"group {group}: its snapshot at {index} is damaged ({why})"
+        self.last_damage = f"group {group}: its snapshot at {index} is damaged ({reason})"
         for peer, lent in list(self.lent.items()):
             if (lent.group, lent.index) == (group, index):
                 self._take_back(peer)
@@ -199,6 +232,7 @@ class SnapshotTransfer:
             self._take_back(peer)
 
     def _take_back(self, peer: NodeId) -> None:
+        """Close the file that a peer was fetching, if there is one."""
         lent = self.lent.pop(peer, None)
         if lent is not None:
             lent.file.close()
@@ -209,20 +243,32 @@ class SnapshotTransfer:
         """Begin to fetch a snapshot, unless another one is on its way. Return False to decline the offer."""
         fetch = self.fetch
         self._offered_at = now
-        _, retry_at = self._pauses.get(offer.group, (0, NEVER))
-        if now < max(self._begin_at, retry_at):
+        backoff = self._backoffs.get(offer.group, _NO_BACKOFF)
+        if now < max(self._begin_at, backoff.retry_at):
             return False
         if fetch is not None:
             if offer.sender == fetch.source:
                 fetch.offered_at = now
-            if fetch.finished or now - max(fetch.heard_at, fetch.offered_at) < GIVE_UP_NS:
-                if fetch.queued_bytes != fetch.sink.queued_bytes:
-                    fetch.queued_bytes, fetch.moved_at = fetch.sink.queued_bytes, now
-                return fetch.group == offer.group and now - fetch.moved_at < STUCK_NS
+            is_source_alive = now - max(fetch.heard_at, fetch.offered_at) < GIVE_UP_NS
+            if fetch.finished or is_source_alive:
+                # Continue the current fetch. It answers an offer for its group, unless it is stuck.
+                if fetch.queued_bytes != fetch.sink.queued_bytes:  # the disk makes progress
+                    fetch.queued_bytes = fetch.sink.queued_bytes
+                    fetch.moved_at = now
+                is_stuck = now - fetch.moved_at >= STUCK_NS
+                return fetch.group == offer.group and not is_stuck
             fetch.sink.drop()
         place = LogStart(offer.index, offer.last_term)
-        sink, window = self.snapshots.receive(offer.group, place), PieceWindow(self._piece_bytes)
-        self.fetch = Fetch(offer.group, offer.sender, place, sink, now, window, now, now)
+        self.fetch = Fetch(
+            group=offer.group,
+            source=offer.sender,
+            place=place,
+            sink=self.snapshots.receive(offer.group, place),
+            heard_at=now,
+            window=PieceWindow(self._piece_bytes),
+            began_at=now,
+            moved_at=now,
+        )
         return True
 
     def take_part(self, part: SnapshotPart, now: int) -> None:
@@ -242,9 +288,11 @@ class SnapshotTransfer:
         except WalError as error:
             self._failed(SnapshotDone(fetch.group, fetch.place, error), now)
             return
-        if not fetch.size and fetch.got < part.size:
+        is_first_piece = not fetch.size
+        if is_first_piece and fetch.got < part.size:
             fetch.sink.allocate(part.size)
-        fetch.heard_at = fetch.moved_at = now
+        fetch.heard_at = now
+        fetch.moved_at = now
         fetch.size = part.size
         if fetch.got >= fetch.size:
             self._finish(fetch)
@@ -255,11 +303,7 @@ class SnapshotTransfer:
         Call it in each turn while there is a `fetch`, or a file is `lent`.
         """
         if self.lent:
-            for peer, lent in list(self.lent.items()):
-                if self._is_crossing(peer, (SnapshotPart, lent.group)):
-                    lent.asked_at = now
-                elif now - lent.asked_at > LENT_NS:
-                    self._take_back(peer)
+            self._close_idle_files(now)
         fetch = self.fetch
         if fetch is None or fetch.finished:
             return []
@@ -267,18 +311,32 @@ class SnapshotTransfer:
             self._finish(fetch)
             return []
         if fetch.sink.is_allocating or fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
-            fetch.heard_at = now  # the silence is ours
+            fetch.heard_at = now  # we wait for our own disk, so the source must not time out
             return []
         if self._is_crossing(fetch.source, (SnapshotPart, fetch.group)):
-            fetch.heard_at = fetch.moved_at = now
+            fetch.heard_at = now
+            fetch.moved_at = now
         wanted = fetch.window.requests(fetch.size)
-        if not wanted and now - max(fetch.heard_at, fetch.repeated_at) >= REPEAT_NS:
-            wanted, fetch.repeated_at = [fetch.window.probe()], now
-        head = (fetch.group, self._node, fetch.source, Term(0), fetch.place.index)
-        return [SnapshotFetch(*head, offset, length) for offset, length in wanted]
+        silence_ns = now - max(fetch.heard_at, fetch.repeated_at)
+        if not wanted and silence_ns >= REPEAT_NS:
+            wanted = [fetch.window.probe()]
+            fetch.repeated_at = now
+        index = fetch.place.index
+        return [
+            SnapshotFetch(fetch.group, self._node, fetch.source, Term(0), index, offset, length)
+            for offset, length in wanted
+        ]
+
+    def _close_idle_files(self, now: int) -> None:
+        """Close the lent files that no peer has asked for in `LENT_NS`, unless a piece is still in transit."""
+        for peer, lent in list(self.lent.items()):
+            if self._is_crossing(peer, (SnapshotPart, lent.group)):
+                lent.asked_at = now
+            elif now - lent.asked_at > LENT_NS:
+                self._take_back(peer)
 
     def take_done(self, now: int) -> Loaded | None:
-        """Return the snapshot that is checked and durable now, once; None if there is none."""
+        """End the fetch if its file is durable or has failed. Return the snapshot after a success, else None."""
         fetch = self.fetch
         if fetch is None or fetch.sink.done is None:
             return None
@@ -288,7 +346,7 @@ class SnapshotTransfer:
             return None
         self.fetch = None
         self.fetched += 1
-        self._pauses.pop(done.group, None)
+        self._backoffs.pop(done.group, None)
         self.refusal = ""
         return self.snapshots.newest(done.group, done.place.index)
 
@@ -310,17 +368,18 @@ class SnapshotTransfer:
         fetch.sink.finish()
 
     def _failed(self, done: SnapshotDone, now: int) -> None:
-        assert self.fetch is not None
+        """End a failed fetch, and back off exponentially before the next one."""
+        fetch = self.fetch
+        assert fetch is not None
         # An attempt that failed at its first piece has cost nothing, so other groups need not wait.
-        took_ns = now - self.fetch.began_at if self.fetch.got > FIRST_BYTES else 0
-        last_pause, _ = self._pauses.get(done.group, (0, 0))
-        pause = min(
-            max(RETRY_NS_MIN, 2 * last_pause), max(RETRY_NS_MAX, SLOW_RETRY_FACTOR * took_ns)
-        )
-        self._pauses[done.group] = pause, now + pause
-        self._begin_at = now + min(pause, SLOW_RETRY_FACTOR * took_ns)
-        which = f"n{self.fetch.source}" + (f" for group {done.group}" if done.group else "")
-        self.refusal = f"cannot store the snapshot of {which}: {reason_of(done.error)}"
+        cost_ns = now - fetch.began_at if fetch.got > FIRST_BYTES else 0
+        last_pause_ns = self._backoffs.get(done.group, _NO_BACKOFF).pause_ns
+        pause_ns_max = max(RETRY_NS_MAX, SLOW_RETRY_FACTOR * cost_ns)
+        pause_ns = min(max(RETRY_NS_MIN, 2 * last_pause_ns), pause_ns_max)
+        self._backoffs[done.group] = _Backoff(pause_ns, now + pause_ns)
+        self._begin_at = now + min(pause_ns, SLOW_RETRY_FACTOR * cost_ns)
+        origin = f"n{fetch.source} for group {done.group}" if done.group else f"n{fetch.source}"
+        self.refusal = f"cannot store the snapshot of {origin}: {reason_of(done.error)}"
         self.fetch = None
         self.failed += 1
         self.last_failure = done
