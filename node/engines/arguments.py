@@ -10,7 +10,7 @@ from wal.arguments import as_bytes, wrong_type
 
 def byte_changes(changes: Iterable[Change[bytes]]) -> list[Change[bytes]]:
     """Return changes whose keys and values are `bytes`. Other buffers are copied."""
-    if type(changes) is not list and isinstance(changes, Mapping):
+    if type(changes) is not list and isinstance(changes, Mapping):  # the first test is faster
         raise wrong_type("changes", "(key, value) pairs, as from items()", changes)
     batch = []
     for change in changes:
@@ -20,5 +20,7 @@ def byte_changes(changes: Iterable[Change[bytes]]) -> list[Change[bytes]]:
             raise wrong_type("each change", "a (key, value) pair", change) from None
         if type(value) is not bytes and value is not None:
             value = as_bytes("value", value)
-        batch.append((key if type(key) is bytes else as_bytes("key", key), value))
+        if type(key) is not bytes:
+            key = as_bytes("key", key)
+        batch.append((key, value))
     return batch

@@ -57,21 +57,27 @@ class BadgerEngine(Engine[bytes]):
     checks_index = True
 
     def __init__(self, directory: Path, *, read_only: bool = False) -> None:
-        self._directory, self._is_read_only = directory, read_only
-        self._user_bytes = self._written_bytes = 0
-        self._names = count()
+        """Start the child process, and wait until it has opened the database."""
+        self._directory = directory
+        self._is_read_only = read_only
+        self._user_bytes = 0
+        self._written_bytes = 0
+        self._snapshot_numbers = count()
         self._abandoned: deque[bytes] = deque()
-        """Snapshots that have ended. The garbage collector may end one during another request."""
-        program, verb = built_program(), "read" if read_only else "serve"
+        """Snapshots that have ended, which the next batch releases in the child. They cannot be released
+        at once, because the garbage collector may end one in the middle of another request."""
+        program = built_program()
+        verb = "read" if read_only else "serve"
         with contextlib.ExitStack() as opening:
-            if read_only and any(directory.glob("*.mem")):
-                verb, directory = "recover", opening.enter_context(_disposable_copy(directory))
-            self._socket, theirs = socket.socketpair()
+            if read_only and any(directory.glob("*.mem")):  # a killed process left a memtable
+                verb = "recover"
+                directory = opening.enter_context(_disposable_copy(directory))
+            self._socket, child_socket = socket.socketpair()
             opening.enter_context(self._socket)
             self._replies = opening.enter_context(self._socket.makefile("rb", 64 * KIB))
             command = [str(program), verb, str(directory)]
-            with theirs:
-                self._child = subprocess.Popen(command, stdin=theirs.fileno())
+            with child_socket:
+                self._child = subprocess.Popen(command, stdin=child_socket.fileno())
             opening.callback(self._child.wait)
             opening.callback(self._child.kill)
             guard = opening.enter_context(contextlib.closing(GroupGuard()))
@@ -94,15 +100,21 @@ class BadgerEngine(Engine[bytes]):
         return self._between(as_bytes("start", start), as_bytes("end", end))
 
     def _between(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        wanted = FIRST_ROWS
+        """Yield the rows of a range, which the child sends in growing pages."""
+        page_rows = FIRST_ROWS
         while start < end:
-            *rows, more = self._ask(b"scan", start, end, b"%d" % wanted)
-            yield from zip(rows[::2], rows[1::2], strict=True)
-            start, wanted = rows[-2] + b"\0" if more else end, min(4 * wanted, ROWS_MAX)
+            *fields, has_more = self._ask(b"scan", start, end, b"%d" % page_rows)
+            keys = fields[::2]
+            yield from zip(keys, fields[1::2], strict=True)
+            if not has_more:
+                return
+            start = keys[-1] + b"\0"  # the smallest key after the last one
+            page_rows = min(4 * page_rows, ROWS_MAX)
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        batch, size = byte_changes(changes), 0
+        batch = byte_changes(changes)
+        size = 0
         for key, value in batch:
             if not 0 < len(key) <= KEY_BYTES_MAX:
                 raise ValueError(
@@ -117,15 +129,17 @@ class BadgerEngine(Engine[bytes]):
             self._ask(b"release", self._abandoned.popleft())
         written = int(self._ask(b"write", *chain.from_iterable(batch))[0])
         count_written_by_child(written - self._written_bytes)
-        self._user_bytes, self._written_bytes = self._user_bytes + size, written
+        self._user_bytes += size
+        self._written_bytes = written
 
     def snapshot(self) -> Generator[Row[bytes]]:
-        """Read in one transaction. Until it ends, Badger frees no space."""
-        name, more = b"%d" % next(self._names), True
+        """Yield all rows from one read transaction. Until it ends, Badger frees no space."""
+        name = b"%d" % next(self._snapshot_numbers)
+        has_more = True
         try:
-            while more:
-                *rows, more = self._ask(b"snapshot", name)
-                for key, value in zip(rows[::2], rows[1::2], strict=True):
+            while has_more:
+                *fields, has_more = self._ask(b"snapshot", name)
+                for key, value in zip(fields[::2], fields[1::2], strict=True):
                     yield key, value, 0
         finally:
             self._abandoned.append(name)
@@ -141,7 +155,10 @@ class BadgerEngine(Engine[bytes]):
         return EngineStats(self._user_bytes, self._written_bytes)
 
     def close(self) -> None:
-        """Badger writes a table when it closes. Without space for that, it is killed, which loses nothing."""
+        """Close the database and end the child.
+
+        Badger writes a table when it closes. Without space for that, the child is killed, which loses nothing.
+        """
         if self._is_open:
             with self._resources:
                 if not self._is_read_only and self._has_space(0):
@@ -163,12 +180,8 @@ class BadgerEngine(Engine[bytes]):
             raise EngineError(f"{self._directory}: the engine is closed")
         try:
             if fields:
-                sizes = [-1 if field is None else len(field) for field in fields]
-                head = struct.pack(f"<I{len(sizes)}i", len(sizes), *sizes)
-                self._socket.sendall(b"".join((head, *filter(None, fields))))
-            number = int.from_bytes(self._read(4), "little")
-            sizes = [*struct.unpack(f"<{number}i", self._read(4 * number))]
-            failure, *reply = [None if size < 0 else self._read(size) for size in sizes]
+                self._send(fields)
+            failure, *reply = self._receive()
         except OSError, EOFError:
             raise self._ended() from None
         except BaseException:
@@ -176,9 +189,21 @@ class BadgerEngine(Engine[bytes]):
             self._socket.shutdown(socket.SHUT_WR)
             raise
         if failure is not None:
-            words = failure.decode(errors="replace").partition("\n")[0]
-            raise EngineError(f"{self._directory}: {words}")
+            first_line = failure.decode(errors="replace").partition("\n")[0]
+            raise EngineError(f"{self._directory}: {first_line}")
         return reply
+
+    def _send(self, fields: tuple[bytes | None, ...]) -> None:
+        """Send one message: the number of fields, their sizes (-1 for None), and their bytes."""
+        sizes = [-1 if field is None else len(field) for field in fields]
+        head = struct.pack(f"<I{len(sizes)}i", len(sizes), *sizes)
+        self._socket.sendall(b"".join((head, *filter(None, fields))))
+
+    def _receive(self) -> list[bytes | None]:
+        """Read the fields of one message, in the format of `_send`."""
+        field_count = int.from_bytes(self._read(4), "little")
+        sizes = struct.unpack(f"<{field_count}i", self._read(4 * field_count))
+        return [None if size < 0 else self._read(size) for size in sizes]
 
     def _read(self, size: int) -> bytes:
         content: bytes = self._replies.read(size)
@@ -187,6 +212,7 @@ class BadgerEngine(Engine[bytes]):
         return content
 
     def _ended(self) -> EngineError:
+        """Make sure that the child has ended, and return an error that says how."""
         self._child.kill()
         code = self._child.wait()
         how = f"was killed by signal {-code}" if code < 0 else f"has ended with exit code {code}"
@@ -195,12 +221,14 @@ class BadgerEngine(Engine[bytes]):
 
 @contextlib.contextmanager
 def _disposable_copy(directory: Path) -> Iterator[Path]:
-    """Badger opens the files of a killed process only if it may repair them.
+    """Yield a temporary copy of a database, which Badger may change.
 
-    It never changes its tables, or the files of values that are complete. So links are enough for those.
+    Badger opens the files of a killed process only if it may repair them. It never changes its tables, or
+    the value logs that are complete. So the copy has only links to those.
     """
-    values = sorted(directory.glob("*.vlog"))[:-1]
-    linked = {*directory.glob("*.sst"), *(path for path in values if path.stat().st_size > MIB)}
+    complete_logs = sorted(directory.glob("*.vlog"))[:-1]
+    linked = set(directory.glob("*.sst"))
+    linked.update(path for path in complete_logs if path.stat().st_size > MIB)
     with tempfile.TemporaryDirectory(prefix="raftdeck-badger-") as name:
         for path in directory.iterdir():
             if path in linked:

@@ -1,7 +1,7 @@
 """The engine `lmdb`: a copy-on-write B+tree. etcd's own bbolt is a port of this design.
 
 A key of LMDB has at most 511 bytes. A long key is stored as its first bytes and its SHA-256, and the whole
-key comes before the value. A scan sorts the long keys that begin alike.
+key comes before the value. A scan sorts the long keys that have the same first bytes.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from wal.arguments import as_bytes
 MAP_BYTES: Final = 1 << 39
 """The largest state: 512 GiB. This takes addresses, and neither memory nor space on the disk."""
 _SHORT_MAX: Final = 511 - 32
+"""The longest key that is stored as it is: LMDB's limit, less the size of a SHA-256."""
 _LENGTH_BYTES: Final = 2
 _KEY_MAX: Final = 256**_LENGTH_BYTES - 1
 
@@ -33,7 +34,8 @@ class LmdbEngine(Engine[bytes]):
 
     def __init__(self, directory: Path, *, read_only: bool = False) -> None:
         self._directory = directory
-        self._user_bytes = self._written_bytes = 0
+        self._user_bytes = 0
+        self._written_bytes = 0
         try:
             self._env = lmdb.open(
                 str(directory),
@@ -56,23 +58,28 @@ class LmdbEngine(Engine[bytes]):
             stored = self._reader.get(_shortened(key))
         except lmdb.Error as error:
             raise self._failure(error) from None
-        return None if stored is None else _split(stored)[1]
+        if stored is None:
+            return None
+        _, value = _split(stored)
+        return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         return self._between(as_bytes("start", start), as_bytes("end", end))
 
     def _between(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        for item in self._items(self._reader, start[:_SHORT_MAX]):
-            if item[0] >= end:
+        """Yield the rows of a range. Long keys are stored by their prefix, so the cursor starts there."""
+        for key, value in self._items(self._reader, start[:_SHORT_MAX]):
+            if key >= end:
                 return
-            if item[0] >= start:
-                yield item
+            if key >= start:
+                yield key, value
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
         changes = byte_changes(changes)
-        before, size = written_by_this_thread(), 0  # LMDB does not count what it writes
+        written_before = written_by_this_thread()  # LMDB does not count what it writes
+        size = 0
         try:
             with self._writer() as writer:
                 for key, value in changes:
@@ -90,10 +97,10 @@ class LmdbEngine(Engine[bytes]):
         except lmdb.Error as error:
             raise self._failure(error) from None
         self._user_bytes += size
-        self._written_bytes += written_by_this_thread() - before
+        self._written_bytes += written_by_this_thread() - written_before
 
     def snapshot(self) -> Generator[Row[bytes]]:
-        """Read in one transaction. Until it ends, every write makes the file grow."""
+        """Yield all rows from one read transaction. Until it ends, every write makes the file grow."""
         for key, value in self._items(self._env.begin(), b""):
             yield key, value, 0
 
@@ -125,30 +132,39 @@ class LmdbEngine(Engine[bytes]):
     def _items(
         self, reader: lmdb.Transaction[bytes], start: bytes
     ) -> Iterator[tuple[bytes, bytes]]:
-        alike: list[tuple[bytes, bytes]] = []
+        """Yield the rows from the stored key `start` on, in the order of their whole keys.
+
+        LMDB orders long keys with the same prefix by their hash. So such rows are collected and sorted.
+        """
+        long_rows: list[tuple[bytes, bytes]] = []
+        long_prefix = b""
         try:
             cursor = reader.cursor()
-            for item in cursor if cursor.set_range(start) else ():
-                if alike and item[0][:_SHORT_MAX] != alike[0][0][:_SHORT_MAX]:
-                    yield from sorted(alike)
-                    alike.clear()
-                if len(item[0]) <= _SHORT_MAX:
-                    yield item
+            if not cursor.set_range(start):
+                return
+            for stored_key, stored_value in cursor:
+                if long_rows and not stored_key.startswith(long_prefix):
+                    yield from sorted(long_rows)
+                    long_rows.clear()
+                if len(stored_key) <= _SHORT_MAX:
+                    yield stored_key, stored_value
                 else:
-                    alike.append(_split(item[1]))
+                    long_prefix = stored_key[:_SHORT_MAX]
+                    long_rows.append(_split(stored_value))
         except lmdb.Error as error:
             raise self._failure(error) from None
-        yield from sorted(alike)
+        yield from sorted(long_rows)
 
     def _failure(self, error: Exception) -> EngineError:
         return EngineError(f"{self._directory}: {error}")
 
 
 def _shortened(key: bytes) -> bytes:
+    """Return the key under which LMDB stores a long key."""
     return key[:_SHORT_MAX] + sha256(key).digest()
 
 
 def _split(stored: bytes) -> tuple[bytes, bytes]:
-    """Return a long key and its value."""
+    """Split the stored value of a long key into the whole key and the real value."""
     end = _LENGTH_BYTES + int.from_bytes(stored[:_LENGTH_BYTES])
     return stored[_LENGTH_BYTES:end], stored[end:]

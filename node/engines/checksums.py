@@ -41,7 +41,8 @@ class ChecksummedEngine(Engine[bytes]):
 
     def __init__(self, inner: Engine[bytes], directory: Path) -> None:
         """Verify all records of `inner`, whose snapshots must be in order. It is closed if that fails."""
-        self._inner, self._directory = inner, directory
+        self._inner = inner
+        self._directory = directory
         self._crcs = MemoryEngine[int]()
         self._sum = 0
         try:
@@ -71,8 +72,12 @@ class ChecksummedEngine(Engine[bytes]):
     def _verified(
         self, crcs: Iterator[tuple[bytes, int]], rows: Iterator[tuple[bytes, bytes]]
     ) -> Iterator[tuple[bytes, bytes]]:
-        for known, row in zip_longest(crcs, rows):
-            if known is None or row is None or _crc_of(*row) != known[1]:
+        """Yield the rows of a scan. Raise `EngineError` if one is missing, unexpected or changed."""
+        for expected, row in zip_longest(crcs, rows):
+            if expected is None or row is None:
+                raise self._mismatch()
+            _, crc = expected
+            if _crc_of(*row) != crc:
                 raise self._mismatch()
             yield row
 
@@ -80,25 +85,31 @@ class ChecksummedEngine(Engine[bytes]):
         """See `Engine.batch`."""
         batch = byte_changes(changes)
         crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
-        replaced = map(self._crcs.get, crcs)
-        after = self._sum + sum(filter(None, crcs.values())) - sum(filter(None, replaced))
-        self._write_sums(*((_NO_SUM, _NO_SUM) if self._ended_in_write else (self._sum, after)))
+        added = sum(filter(None, crcs.values()))
+        replaced = sum(filter(None, map(self._crcs.get, crcs)))
+        after = self._sum + added - replaced
+        if self._ended_in_write:
+            self._write_sums(_NO_SUM, _NO_SUM)  # a second crash in a write causes a rebuild
+        else:
+            self._write_sums(self._sum, after)  # a kill may leave either state
         try:
             self._inner.batch(batch, time_ms)
         except EngineError, ValueError:
             self._write_sums(self._sum, self._sum)
             raise
         self._crcs.batch(crcs.items())
-        self._sum, self._ended_in_write = after, False
+        self._sum = after
+        self._ended_in_write = False
         self._write_sums(after, after)
 
     def snapshot(self) -> Generator[Row[bytes]]:
         """See `Engine.snapshot`. Damage is reported after the last row, before the snapshot is complete."""
-        rest = self._sum
+        expected_sum = self._sum  # batches may change it while the snapshot is read
+        found_sum = 0
         for row, crc in _with_crcs(self._inner, self._directory):
-            rest -= crc
+            found_sum += crc
             yield row
-        if rest:
+        if found_sum != expected_sum:
             raise _wrong_sum(self._directory)
 
     def flush(self) -> None:
@@ -119,9 +130,10 @@ class ChecksummedEngine(Engine[bytes]):
         self._inner.close()
 
     def _summed(self, crcs: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:
-        for pair in crcs:
-            self._sum += pair[1]
-            yield pair
+        """Yield the (key, CRC) pairs unchanged, and add each CRC to `_sum`."""
+        for key, crc in crcs:
+            self._sum += crc
+            yield key, crc
 
     def _write_sums(self, before: int, after: int) -> None:
         try:
@@ -135,18 +147,20 @@ class ChecksummedEngine(Engine[bytes]):
 
 def verified_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[bytes, int]]:
     """Yield each key with the CRC of its record. At the end, raise `EngineError` for a wrong sum."""
-    sums, total = _stored_sums(directory), 0
-    for row, crc in _with_crcs(engine, directory):
-        # A scan does not use the keys of a tree's inner pages.
-        if not engine.checks_index and engine.get(row[0]) != row[1]:
+    sums = _stored_sums(directory)
+    total = 0
+    for (key, value, _), crc in _with_crcs(engine, directory):
+        # A scan does not use the keys of a tree's inner pages, so only a lookup finds damage there.
+        if not engine.checks_index and engine.get(key) != value:
             raise EngineError(f"{directory}: a record cannot be found by its key")
         total += crc
-        yield row[0], crc
+        yield key, crc
     if sums and total not in sums:
         raise _wrong_sum(directory)
 
 
 def _stored_sums(directory: Path) -> set[int]:
+    """Return the valid sums: one, two if a process ended during a batch, or none without the file."""
     path = directory / CHECKSUM_FILE
     stored = path.read_bytes() if path.exists() else b""
     if len(stored) not in (0, _SUMS.size):
@@ -155,12 +169,14 @@ def _stored_sums(directory: Path) -> set[int]:
 
 
 def _with_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[Row[bytes], int]]:
-    previous = b""
+    """Yield each row of an engine with its CRC. Raise `EngineError` unless the keys ascend."""
+    previous_key = b""
     for row in engine.snapshot():
-        if row[0] <= previous:  # a damaged tree may also lead in a circle
+        key, value, _ = row
+        if key <= previous_key:  # this also ends a scan that a damaged tree leads in a circle
             raise EngineError(f"{directory}: its keys are out of order")
-        previous = row[0]
-        yield row, _crc_of(previous, row[1] or b"")
+        previous_key = key
+        yield row, _crc_of(key, value or b"")
 
 
 def _crc_of(key: bytes, value: bytes) -> int:

@@ -68,7 +68,8 @@ def engine_class(name: str) -> Callable[..., Engine[bytes]]:
 
 def open_engine(name: str, directory: Path | str) -> Engine[bytes]:
     """Open or create one of `DISK_ENGINES`. Raises `EngineError`, OSError."""
-    make, directory = engine_class(name), Path(as_path("directory", directory))
+    make = engine_class(name)
+    directory = Path(as_path("directory", directory))
     directory.mkdir(parents=True, exist_ok=True)
     engine = make(directory)
     return engine if engine.has_checksums else ChecksummedEngine(engine, directory)
@@ -76,7 +77,10 @@ def open_engine(name: str, directory: Path | str) -> Engine[bytes]:
 
 def is_trusted(directory: Path) -> bool:
     """Tell whether the next start would continue with the files of an engine."""
-    return directory.exists() and _text_of(directory.with_suffix(".state")) in (_CLOSED, boot_id())
+    if not directory.exists():
+        return False
+    state = _text_of(directory.with_suffix(".state"))
+    return state in (_CLOSED, boot_id())
 
 
 def engine_in(directory: Path) -> str:
@@ -98,19 +102,22 @@ class EngineDirectory:
         self._state = self._path.with_suffix(".state")
         boot = boot_id()
         self._in_use = "not synced\n" if config.power_loss or boot is None else boot
+        """The text of the state file while the engine is open."""
+        self._is_complete = False
+        """Whether the engine holds a complete state, so that `close` may mark its files as trusted."""
         self._tell = tell
         self._overhead = 1.0
         """Bytes in the files per byte of the state, after the last `shrink`."""
-        self._measured = -_MEASURE_S, 0
+        self._measured_at = -_MEASURE_S
+        self._measured_bytes = 0
         self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
         was_trusted = is_trusted(self._path)
         self.distrust()  # damaged files may end this process; then the next one removes them
         if not was_trusted:
-            self._begin_anew(
-                "a power cut or an error stopped the engine" if self._path.exists() else ""
-            )
+            reason = "a power cut or an error stopped the engine" if self._path.exists() else ""
+            self._recreate(reason)
             return
         tell(
             f"opening {self._path}; if damaged files end this process, the next start rebuilds them"
@@ -126,15 +133,15 @@ class EngineDirectory:
         except EngineError as error:
             if self._name == "ledger":
                 self._path.rename(tempfile.mkdtemp(DAMAGED, f"{group}-", self._path.parent))
-            self._begin_anew(str(error))
+            self._recreate(str(error))
 
     def fail(self) -> None:
-        """Note an error of the engine. A ledger checks itself at the next start; another one is removed."""
+        """Have the next start rebuild the engine after an error. A ledger stays, because it checks itself then."""
         if self._name != "ledger":
             self.distrust()
 
     def trust(self) -> None:
-        """Note that the engine holds a complete state."""
+        """Note that the engine holds a complete state. Unless a backlog waits, the next start may use its files."""
         self._is_complete = True
         if not self.engine.is_behind:
             with self._unless_full():
@@ -144,16 +151,19 @@ class EngineDirectory:
     def incomplete(self) -> Iterator[None]:
         """Let the next start remove the files if the process ends within this block. This needs no sync."""
         with self._state.open("r+b", buffering=0) as file:
-            first, was_complete = file.read(1), self._is_complete
+            first_byte = file.read(1)
+            was_complete = self._is_complete
             self._is_complete = False
-            os.pwrite(file.fileno(), b"?"[: len(first)], 0)
+            # No trusted state begins with "?". An empty file is untrusted already, and must not grow.
+            if first_byte:
+                os.pwrite(file.fileno(), b"?", 0)
             yield
             self._is_complete = was_complete
             if not self.engine.is_behind:
-                os.pwrite(file.fileno(), first, 0)
+                os.pwrite(file.fileno(), first_byte, 0)
 
     def distrust(self) -> None:
-        """Let the next start remove the files. This needs no free space."""
+        """Empty the state file, so that the next start removes the engine's files. This needs no free space."""
         self._is_complete = False
         with self._state.open("w") as file:
             sync(file.fileno())
@@ -163,15 +173,18 @@ class EngineDirectory:
         self.distrust()
         with contextlib.suppress(EngineError, OSError):  # its files are removed anyway
             self.engine.close()
-        self._begin_anew(reason)
+        self._recreate(reason)
 
     @contextlib.contextmanager
     def replacing_ledger(self) -> Iterator[Engine[bytes]]:
-        """Replace `engine` by an empty ledger, which the block fills. It gets the old one, whose file stays open."""
+        """Replace `engine` by an empty ledger, and yield the old one, from which the caller may fill it.
+
+        The old ledger's file is removed, but stays open until the block ends.
+        """
         old = self.engine
         assert isinstance(old, LedgerEngine)
         self.distrust()
-        self._begin_anew("")
+        self._recreate("")
         try:
             yield old
         finally:
@@ -180,10 +193,12 @@ class EngineDirectory:
 
     def file_bytes(self) -> int:
         """Return the space that the files take on the disk. It is measured at most once a second."""
-        if (now := time.monotonic()) >= self._measured[0] + _MEASURE_S:
+        now = time.monotonic()
+        if now >= self._measured_at + _MEASURE_S:
             with contextlib.suppress(OSError):  # RocksDB is just removing a file
-                self._measured = now, _space_of(self._path)
-        return self._measured[1]
+                self._measured_bytes = _space_of(self._path)
+                self._measured_at = now
+        return self._measured_bytes
 
     def shrink(self, state_bytes: int) -> bool:
         """Rewrite the files if they are mostly dead data. Tell whether that was done.
@@ -193,7 +208,8 @@ class EngineDirectory:
         """
         if not isinstance(self.engine, OverflowEngine) or state_bytes > SHRINK_BYTES_MAX:
             return False
-        size, state_bytes = _bytes_in(self._path), max(state_bytes, SHRINK_BYTES_MIN)
+        size = _bytes_in(self._path)
+        state_bytes = max(state_bytes, SHRINK_BYTES_MIN)
         if size < 2 * self._overhead * state_bytes:
             return False
         self.distrust()
@@ -213,6 +229,7 @@ class EngineDirectory:
                 self._write_state(_CLOSED)
 
     def _write_state(self, text: str) -> None:
+        """Write the state file. First write the files that a start checks when it trusts that state."""
         if not (self._path / _OWNER_FILE).exists():
             write_atomically(self._path / _OWNER_FILE, self._owner)
         if not engine_in(self._path):
@@ -230,7 +247,8 @@ class EngineDirectory:
                 raise
             self._tell(f"engine {self._name}: the disk is full; the log has all data ({error})")
 
-    def _begin_anew(self, reason: str) -> None:
+    def _recreate(self, reason: str) -> None:
+        """Make `engine` a new, empty engine. Report the `reason`, if there is one."""
         if reason:
             self._tell(
                 f"engine {self._name} is being rebuilt from the snapshot and the log: {reason}"
@@ -238,11 +256,12 @@ class EngineDirectory:
         if self._name == "ledger":
             self.engine = self._with_overflow(self._create())
             return
-        self.engine = self._with_overflow(None)
+        self.engine = self._with_overflow(None)  # on a full disk, it stays without files for now
         with self._unless_full():
             self.engine = self._with_overflow(self._create())
 
     def _create(self) -> Engine[bytes]:
+        """Remove the engine's files, and open it empty."""
         if self._path.exists():
             shutil.rmtree(self._path)
         # LMDB maps a sparse file. Without space, that would end the process with SIGBUS.
@@ -251,7 +270,10 @@ class EngineDirectory:
         return open_engine(self._name, self._path)
 
     def _with_overflow(self, engine: Engine[bytes] | None) -> Engine[bytes]:
-        """The ledger has its own backlog, because its proofs must cover the entries that wait."""
+        """Return the engine with a backlog, in which batches wait while the disk is full.
+
+        The ledger has its own backlog, because its proofs must cover the entries that wait.
+        """
         if isinstance(engine, LedgerEngine):
             engine.keeps_backlog = True
             return engine
@@ -267,9 +289,9 @@ def _bytes_in(directory: Path) -> int:
 
 
 def _space_of(directory: Path) -> int:
-    """The holes of a sparse file do not count."""
-    files = [path.stat() for path in directory.iterdir()]
-    return sum(min(x.st_size, 512 * x.st_blocks) for x in files)
+    """Return the bytes in the files of a directory, without the holes of sparse files."""
+    stats = [path.stat() for path in directory.iterdir()]
+    return sum(min(stat.st_size, 512 * stat.st_blocks) for stat in stats)
 
 
 def _text_of(path: Path) -> str:

@@ -49,7 +49,7 @@ def pack_leaf(number: int, key: bytes, data: bytes | None, timestamp: int, link:
 
 def pack_prefix(size: int, *, is_last: bool = False) -> bytes:
     """Return the 8 bytes before a leaf and its hash, which together have `size` bytes."""
-    word = size << 1 | is_last
+    word = (size << 1) | is_last
     return PREFIX.pack(word, word ^ _ALL_BITS)
 
 
@@ -57,7 +57,8 @@ def unpack_entry(stored: bytes) -> LedgerEntry | None:
     """Decode a leaf and its hash; None if they do not match."""
     from node.engines.merkle import leaf_hash  # it loads OpenSSL, which most clients do not need
 
-    leaf, hashed = stored[:-HASH_BYTES], stored[-HASH_BYTES:]
+    leaf = stored[:-HASH_BYTES]
+    hashed = stored[-HASH_BYTES:]
     if leaf_hash(leaf) != hashed or len(leaf) < FIELDS.size:
         return None
     number, timestamp, key_bytes, is_tombstone, link = FIELDS.unpack_from(leaf)
@@ -68,13 +69,14 @@ def unpack_entry(stored: bytes) -> LedgerEntry | None:
 
 def read_entries(
     path: Path, offset: int = 0, first: int = 0
-) -> Iterator[tuple[LedgerEntry, int, int]]:
+) -> Iterator[tuple[LedgerEntry, int, bool]]:
     """Yield the entries from number `first` on, which begins at `offset`. Stop at a torn tail.
 
-    Each comes with its size (without the prefix), and 1 if it ends a batch. Raises `EngineError`, which
+    Each comes with its size (without the prefix), and whether it ends a batch. Raises `EngineError`, which
     names the first damaged entry, and OSError.
     """
-    number, link = first, None if first else NO_LINK
+    number = first
+    previous_hash = None if first else NO_LINK  # unknown in the middle of the file
 
     def damage(what: str) -> EngineError:
         return EngineError(f"{path}: entry {number}, which begins at byte {offset}: {what}")
@@ -86,12 +88,17 @@ def read_entries(
             if word ^ inverted != _ALL_BITS:
                 raise damage("its size was changed")
             size = word >> 1
-            if len(stored := file.read(size)) < size:
+            ends_batch = bool(word & 1)
+            stored = file.read(size)
+            if len(stored) < size:
                 return
             entry = unpack_entry(stored)
             if entry is None:
                 raise damage("its content does not match its hash")
-            if entry.id != number or (entry.link != link and link is not None):
+            is_linked = previous_hash is None or entry.link == previous_hash
+            if entry.id != number or not is_linked:
                 raise damage("it does not continue the entry before it")
-            yield entry, size, word & 1
-            number, link, offset = number + 1, entry.hash, offset + PREFIX.size + size
+            yield entry, size, ends_batch
+            number += 1
+            previous_hash = entry.hash
+            offset += PREFIX.size + size

@@ -46,7 +46,8 @@ def program_path() -> Path:
     for path in [*sorted(SOURCE.glob("*.go")), SOURCE / "go.mod", SOURCE / "go.sum"]:
         digest.update(path.read_bytes())
     cache = Path(os.environ.get("XDG_CACHE_HOME", ""))
-    cache = cache if cache.is_absolute() else Path.home() / ".cache"
+    if not cache.is_absolute():
+        cache = Path.home() / ".cache"
     return cache / "raftdeck" / f"go-{digest.hexdigest()[:16]}" / "raftdeck-badger"
 
 
@@ -88,14 +89,17 @@ def find_go() -> str:
 
 
 def _build(go: str, program: Path) -> None:
+    """Build the program under a temporary name, then sync and rename it."""
     sys.stderr.write("building BadgerDB with Go; this takes about a minute, and happens once\n")
     unfinished = program.with_name(f"unfinished-{os.getpid()}")  # `go` may outlive a killed caller
     try:
         done = _run(go, "build", "-o", str(unfinished), ".", cwd=SOURCE)
         if done.returncode:
-            lines = [x.strip() for x in done.stderr.splitlines() if "go: downloading" not in x]
+            lines = done.stderr.splitlines()
+            errors = [line.strip() for line in lines if "go: downloading" not in line]
+            cause = " ".join(errors[:2]) or f"{go} ended with {done.returncode}"
             raise BuildError(
-                f"cannot build BadgerDB: {' '.join(lines[:2]) or f'{go} ended with {done.returncode}'};"
+                f"cannot build BadgerDB: {cause};"
                 f" {NEEDS_GO}, and the first build downloads modules (see `go env GOPROXY`)"
             )
         with unfinished.open("rb") as file:
@@ -107,9 +111,14 @@ def _build(go: str, program: Path) -> None:
 
 def _run(*command: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        command, cwd=cwd, env=os.environ | _SETTINGS, stdin=subprocess.DEVNULL,
-        capture_output=True, errors="replace", check=False,
-    )  # fmt: skip
+        command,
+        cwd=cwd,
+        env=os.environ | _SETTINGS,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="replace",
+        check=False,
+    )
 
 
 if __name__ == "__main__":

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from typing import Final
 
 BUCKET_KEYS: Final = 2_048
-"""A bucket is sorted when it has got so many new keys. Then it is split, if it is larger."""
+"""A bucket is sorted when it has this many new keys. A sorted bucket with more keys is split."""
 RUN_KEYS: Final = 128
 """A scan gives keys in lists of this size. In one loop of C, the processor fetches their values at once."""
 _INSERTED_MAX: Final = 32
-"""So many binary searches are cheaper than a sort, which looks at every key."""
+"""Up to this many new keys, binary insertion is cheaper than sorting the bucket."""
 
 
 class KeyIndex:
@@ -28,6 +28,7 @@ class KeyIndex:
         """Bucket n has the keys from bound n - 1 up to bound n."""
         self._sorted: list[list[bytes]] = [[]]
         self._fresh: list[list[bytes]] = [[]]
+        """For each bucket, the keys that were added since it was last sorted."""
 
     def add(self, key: bytes) -> None:
         """Add a key."""
@@ -41,8 +42,10 @@ class KeyIndex:
         number = self._sorted_bucket(key)
         keys = self._sorted[number]
         del keys[bisect_left(keys, key)]
-        if not keys and self._bounds:
-            del self._sorted[number], self._fresh[number], self._bounds[max(0, number - 1)]
+        if not keys and self._bounds:  # a neighbour takes over the range of the empty bucket
+            del self._sorted[number]
+            del self._fresh[number]
+            del self._bounds[max(0, number - 1)]
 
     def discard_all(self, removed: list[bytes]) -> None:
         """Remove keys. Neighbours that come in order, as from a range, are removed together."""
@@ -56,6 +59,7 @@ class KeyIndex:
             start = bisect_left(keys, removed[first])
             run = removed[first : first + min(RUN_KEYS, len(keys) - start)]
             if keys[start : start + len(run)] == run:
+                # Leave one key to `discard`, which also removes the bucket if it becomes empty.
                 del keys[start + 1 : start + len(run)]
                 self.discard(run[0])
             else:
@@ -68,15 +72,18 @@ class KeyIndex:
         while start < end:
             number = self._sorted_bucket(start)
             keys = self._sorted[number]
-            inside = range(bisect_left(keys, start), bisect_left(keys, end), RUN_KEYS)
-            start = self._bounds[number] if number < len(self._bounds) else end
-            for first in inside:
-                yield keys[first : min(first + RUN_KEYS, inside.stop)]
+            low = bisect_left(keys, start)
+            high = bisect_left(keys, end)
+            is_last_bucket = number == len(self._bounds)
+            start = end if is_last_bucket else self._bounds[number]
+            for first in range(low, high, RUN_KEYS):
+                yield keys[first : min(first + RUN_KEYS, high)]
 
     def _sorted_bucket(self, key: bytes) -> int:
-        """Sort the bucket of a key, and return its number."""
+        """Sort the bucket of a key, and split it if it is too large. Return the number of the key's bucket."""
         number = bisect_right(self._bounds, key)
-        keys, fresh = self._sorted[number], self._fresh[number]
+        keys = self._sorted[number]
+        fresh = self._fresh[number]
         if len(fresh) > _INSERTED_MAX:
             keys += fresh
             keys.sort()
@@ -90,4 +97,4 @@ class KeyIndex:
         self._sorted[number : number + 1] = keys[:half], keys[half:]
         self._fresh.insert(number, [])
         self._bounds.insert(number, keys[half])
-        return number + (key >= keys[half])
+        return number + 1 if key >= keys[half] else number

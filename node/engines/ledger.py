@@ -45,15 +45,25 @@ from wal.common.system.sync import datasync
 ENTRIES_FILE: Final = "entries"
 HEAD_FILE: Final = "head.json"
 _SECRET_BYTES: Final = 32
-_Noted = tuple[bytes, bool, int, bytes]
-"""What is kept of an entry: its key, whether it is a tombstone, its size, and its hash."""
+_SIZE_BITS: Final = 32
+_SIZE_MASK: Final = (1 << _SIZE_BITS) - 1
+"""The *place* of an entry is one integer: `offset << _SIZE_BITS | size`, both without the prefix."""
+
+
+class _Summary(msgspec.Struct, frozen=True, gc=False):
+    """What the index and the tree need to know of an entry."""
+
+    key: bytes
+    is_tombstone: bool
+    size: int
+    hash: bytes
 
 
 class CheckedLedger:
     """A ledger that was read and checked. This class writes nothing, so the node may run meanwhile."""
 
     def __init__(self, directory: Path) -> None:
-        """Raise `EngineError`, which names the damage, `NewerFormatError`, or OSError."""
+        """Read and verify the whole ledger. Raises `EngineError`, which names the damage, `NewerFormatError`, OSError."""
         if not has_known_format(directory, FORMAT):
             raise EngineError(f"{directory / FORMAT_FILE}: no valid format version in this file")
         self.tree = MerkleTree(self._read_block)
@@ -62,20 +72,22 @@ class CheckedLedger:
         self._path = directory / ENTRIES_FILE
         self._link = NO_LINK
         self._places = MemoryEngine[int]()
-        """For each key, its newest entry: offset << 32 | size, both without the prefix."""
+        """For each key, the place of its newest entry."""
         self._block_offsets: list[int] = []
+        """Where each block of `BLOCK_LEAVES` entries begins in the file."""
         head = directory / HEAD_FILE
         self.signed = read_head(head) if head.exists() else None
-        batch: list[_Noted] = []
-        for entry, size, is_last in read_entries(self._path):
-            batch.append((entry.key, entry.data is None, size, entry.hash))
-            if is_last:
-                self._note(batch)
+        batch: list[_Summary] = []
+        for entry, size, ends_batch in read_entries(self._path):
+            batch.append(_Summary(entry.key, entry.data is None, size, entry.hash))
+            if ends_batch:
+                self._index_batch(batch)
                 batch = []
         if self.signed is not None:
             self.require(self.signed, head)
-            secret = directory.with_suffix(".key").read_bytes().ljust(_SECRET_BYTES)[:_SECRET_BYTES]
-            if self.signed != SignedHead.sign(*self.signed.tree, secret):
+            stored_secret = directory.with_suffix(".key").read_bytes()
+            secret = stored_secret[:_SECRET_BYTES].ljust(_SECRET_BYTES)  # it may be damaged
+            if self.signed != SignedHead.sign(self.signed.size, self.signed.root, secret):
                 raise EngineError(f"{head}: it was not signed with this node's key")
 
     def require(self, head: SignedHead, source: Path) -> None:
@@ -88,23 +100,30 @@ class CheckedLedger:
         if self.tree.root(head.size) != head.root:
             raise EngineError(f"{self._path}: these are not the entries that {source} has signed")
 
-    def _note(self, batch: list[_Noted]) -> None:
-        places, end = [], self.end
-        for number, (key, is_tombstone, size, _) in enumerate(batch, self.tree.size):
-            if not number % BLOCK_LEAVES:
+    def _index_batch(self, batch: list[_Summary]) -> None:
+        """Add the batch that begins at `end` to the index of keys and to the tree."""
+        places = []
+        end = self.end
+        for number, entry in enumerate(batch, self.tree.size):
+            if number % BLOCK_LEAVES == 0:
                 self._block_offsets.append(end)
             end += PREFIX.size
-            places.append((key, None if is_tombstone else end << 32 | size))
-            end += size
+            place = None if entry.is_tombstone else (end << _SIZE_BITS) | entry.size
+            places.append((entry.key, place))
+            end += entry.size
         self._places.batch(places)
-        self.tree.extend([noted[3] for noted in batch])
-        self.end, self._link = end, batch[-1][3]
+        self.tree.extend([entry.hash for entry in batch])
+        self.end = end
+        self._link = batch[-1].hash
 
     def _read_block(self, block: int) -> list[bytes]:
+        """Return the leaf hashes of a complete block, which the tree does not keep in memory."""
         return [entry.hash for entry in self._entries(block, BLOCK_LEAVES)]
 
     def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
-        offset, found = self._block_offsets[block] if block else 0, 0
+        """Yield `count` entries from the file, from the start of a block on."""
+        offset = self._block_offsets[block] if block else 0
+        found = 0
         for entry, _, _ in islice(read_entries(self._path, offset, block * BLOCK_LEAVES), count):
             found += 1
             yield entry
@@ -124,7 +143,8 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         super().__init__(directory)
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND)
         os.ftruncate(self._descriptor, self.end)  # a kill may have left a part of a batch
-        self._user_bytes, self._opened_end = 0, self.end
+        self._user_bytes = 0
+        self._opened_end = self.end
         self._written_end = self.end
         self.keeps_backlog = False
         """Whether a batch waits in memory if the disk is full. Only for an owner whose log has it."""
@@ -149,34 +169,37 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
         as_unsigned("time_ms", time_ms)
-        pieces: list[bytes] = []
-        batch: list[_Noted] = []
-        link, size = self._link, 0
+        pieces: list[bytes] = []  # three for each entry: prefix, leaf and hash
+        batch: list[_Summary] = []
+        link = self._link
         for number, (key, value) in enumerate(byte_changes(changes), self.tree.size):
             leaf = pack_leaf(number, key, value, time_ms, link)
-            link, size = leaf_hash(leaf), len(leaf) + HASH_BYTES
+            link = leaf_hash(leaf)
+            size = len(leaf) + HASH_BYTES
             pieces += (pack_prefix(size), leaf, link)
-            batch.append((key, value is None, size, link))
+            batch.append(_Summary(key, value is None, size, link))
             self._user_bytes += len(key) + len(value or b"")
         if not batch:
             return
-        pieces[-3] = pack_prefix(size, is_last=True)
+        pieces[-3] = pack_prefix(batch[-1].size, is_last=True)  # marks the batch as complete
         if self.keeps_backlog:
             self._backlog.add(pieces, sum(map(len, pieces)))
         else:
             self._append(pieces)
         if self.is_behind:
             self._unwritten.update(_placed(pieces, self.end))
-        self._note(batch)
+        self._index_batch(batch)
 
     def _append(self, pieces: list[bytes]) -> None:
+        """Write a whole batch to the file. After an error, remove its written part and raise `EngineError`."""
         if self._descriptor < 0:
             raise EngineError(f"{self._path}: the engine is closed")
         whole = b"".join(pieces)
         rest = memoryview(whole)
         try:
             while rest:
-                rest = rest[os.write(self._descriptor, rest) :]
+                written = os.write(self._descriptor, rest)
+                rest = rest[written:]
         except OSError as error:
             os.ftruncate(self._descriptor, self._written_end)
             raise EngineError(f"{self._path}: {error.strerror}") from None
@@ -186,9 +209,12 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._written_end += len(whole)
 
     def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
-        first, written = block * BLOCK_LEAVES, self.tree.size - len(self._unwritten)
-        wanted = max(0, first - written), max(0, first + count - written)
-        unwritten = list(islice(self._unwritten.values(), *wanted))
+        """Yield `count` entries from the start of a block on: first from the file, then from the backlog."""
+        first = block * BLOCK_LEAVES
+        written_count = self.tree.size - len(self._unwritten)
+        backlog_start = max(0, first - written_count)
+        backlog_stop = max(0, first + count - written_count)
+        unwritten = list(islice(self._unwritten.values(), backlog_start, backlog_stop))
         if count > len(unwritten):
             yield from super()._entries(block, count - len(unwritten))
         yield from unwritten
@@ -200,7 +226,8 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
 
     def prove(self, key: bytes = b"", earlier: int = 0) -> Proof:
         """Prove the value of a key, if it has one, and that the first `earlier` entries are unchanged."""
-        tree, place = self.tree, self._places.get(key)
+        tree = self.tree
+        place = self._places.get(key)
         entry = None if place is None else self._entry_at(place)
         return Proof(
             SignedHead.sign(tree.size, tree.root(tree.size), self._secret),
@@ -237,33 +264,41 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._descriptor = -1
 
     def _entry_at(self, place: int) -> LedgerEntry:
+        """Return the entry at a place, from the backlog or from the file, where its hash is verified."""
         if place in self._unwritten:
             return self._unwritten[place]
+        offset = place >> _SIZE_BITS
+        size = place & _SIZE_MASK
         try:
-            entry = unpack_entry(os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32))
+            entry = unpack_entry(os.pread(self._descriptor, size, offset))
         except OSError as error:
             raise EngineError(f"{self._path}: {error.strerror}") from None
         if entry is None:
-            offset = (place >> 32) - PREFIX.size
-            raise EngineError(f"{self._path}: the entry at byte {offset} does not match its hash")
+            start = offset - PREFIX.size
+            raise EngineError(f"{self._path}: the entry at byte {start} does not match its hash")
         return entry
 
 
 def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, LedgerEntry]]:
-    """Yield the place and entry of each prefix, leaf and hash in a batch that begins at `offset`."""
-    for leaf, link in zip(pieces[1::3], pieces[2::3], strict=True):
-        entry, size = unpack_entry(leaf + link), len(leaf) + HASH_BYTES
+    """Yield each entry of an encoded batch with its place. The batch begins at `offset` in the file.
+
+    `pieces` has three items for each entry: prefix, leaf and hash.
+    """
+    for leaf, hashed in zip(pieces[1::3], pieces[2::3], strict=True):
+        entry = unpack_entry(leaf + hashed)
         assert entry is not None
-        yield (offset + PREFIX.size) << 32 | size, entry
-        offset += PREFIX.size + size
+        size = len(leaf) + HASH_BYTES
+        offset += PREFIX.size
+        yield (offset << _SIZE_BITS) | size, entry
+        offset += size
 
 
 def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
     """Read a head (or decode its `content`), and check its signature. Raises `EngineError`, OSError."""
+    if content is None:
+        content = path.read_bytes()
     try:
-        head = msgspec.json.decode(
-            path.read_bytes() if content is None else content, type=SignedHead
-        )
+        head = msgspec.json.decode(content, type=SignedHead)
     except (msgspec.DecodeError, UnicodeError) as error:
         raise EngineError(f"{path}: not a valid signed head: {error}") from None
     if not head.is_signed():

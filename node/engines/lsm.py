@@ -84,7 +84,8 @@ class RocksEngine(Engine[bytes]):
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        batch, size = rocksdict.WriteBatch(raw_mode=True), 0
+        batch = rocksdict.WriteBatch(raw_mode=True)
+        size = 0
         for key, value in byte_changes(changes):
             size += len(key) + len(value or b"")
             if value is None:
@@ -98,7 +99,7 @@ class RocksEngine(Engine[bytes]):
         self._user_bytes += size
 
     def snapshot(self) -> Generator[Row[bytes]]:
-        """Read with one iterator, which does not see later writes."""
+        """Yield all rows from one iterator, which does not see later writes."""
         for key, value in self._items(b"", rocksdict.ReadOptions()):
             yield key, value, 0
 
@@ -122,6 +123,7 @@ class RocksEngine(Engine[bytes]):
             raise self._failure(error) from None
 
     def _items(self, start: bytes, options: rocksdict.ReadOptions) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows from `start` on, in order."""
         cursor: rocksdict.RdictIter | None
         try:
             cursor = self._db.iter(options)

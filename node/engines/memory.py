@@ -30,17 +30,20 @@ class MemoryEngine(Engine[V]):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
         """See `Engine.scan`."""
-        runs, value = self._index.between(start, end), self._values.__getitem__
-        return chain.from_iterable(zip(keys, list(map(value, keys)), strict=True) for keys in runs)
+        value_of = self._values.__getitem__
+        # The values of each run of keys are fetched in one C loop, which is faster (`index.RUN_KEYS`).
+        runs = self._index.between(start, end)
+        row_runs = (zip(keys, list(map(value_of, keys)), strict=True) for keys in runs)
+        return chain.from_iterable(row_runs)
 
     def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
         values = self._values
-        removed: list[bytes] = []
+        removed: list[bytes] = []  # the index removes many keys at once faster
         for key, value in changes:
             if value is not None:
                 if key not in values:
-                    if removed:  # the key may be one of them
+                    if removed:  # this batch may have deleted the key, which is still in the index
                         self._index.discard_all(removed)
                         removed.clear()
                     self._index.add(key)
@@ -51,8 +54,9 @@ class MemoryEngine(Engine[V]):
             self._index.discard_all(removed)
 
     def snapshot(self) -> Generator[Row[V]]:
-        """Copy the references. An old value stays in memory only until it was read."""
-        keys, values = list(self._values), list(self._values.values())
+        """Yield all rows from a shallow copy. A value that is replaced meanwhile is freed once it was yielded."""
+        keys = list(self._values)
+        values = list(self._values.values())
         if len(keys) > COLLECTED_KEYS_MAX:
             gc.freeze()
         while keys:

@@ -21,15 +21,19 @@ def _node_hash(left: bytes, right: bytes) -> bytes:
 
 
 def _root_of(level: Sequence[bytes]) -> bytes:
+    """Return the root above some hashes. In each level, a hash without a partner moves up unchanged."""
     while len(level) > 1:
-        odd = level[len(level) & ~1 :]
-        level = [*map(_node_hash, level[::2], level[1::2], strict=False), *odd]
+        parents = list(map(_node_hash, level[::2], level[1::2], strict=False))
+        if len(level) % 2:
+            parents.append(level[-1])
+        level = parents
     return level[0]
 
 
 def _middle(start: int, end: int) -> int:
     """Return where a subtree divides: its left part is the largest power of two below its size."""
-    return start + (1 << (end - start - 1).bit_length() - 1)
+    exponent = (end - start - 1).bit_length() - 1
+    return start + (1 << exponent)
 
 
 class MerkleTree:
@@ -62,7 +66,8 @@ class MerkleTree:
     def prove_inclusion(self, leaf: int, size: int) -> list[bytes]:
         """Return the audit path of a leaf in the tree of `size` leaves (RFC 6962 §2.1.1)."""
         assert 0 <= leaf < size <= self.size
-        path, start, end = [], 0, size
+        path = []
+        start, end = 0, size
         while end - start > 1:
             sibling, start, end = self._descend(leaf, start, end)
             path.append(sibling)
@@ -71,8 +76,9 @@ class MerkleTree:
     def prove_consistency(self, earlier: int, size: int) -> list[bytes]:
         """Return the proof that the tree of `size` leaves continues an earlier one (§2.1.2)."""
         assert 0 <= earlier <= size <= self.size
-        path, start, end = [], 0, size
-        while 0 < earlier < end:
+        path = []
+        start, end = 0, size
+        while 0 < earlier < end:  # descend to the subtree that ends where the earlier tree ends
             sibling, start, end = self._descend(earlier - 1, start, end)
             path.append(sibling)
         if start:  # otherwise this subtree is the earlier tree, whose root the reader has
@@ -80,19 +86,21 @@ class MerkleTree:
         return path[::-1]
 
     def _add_subtree(self, width: int, root: bytes) -> None:
+        """Store the root of a complete subtree. If it completes a pair, store their parent too."""
         level = self._complete.setdefault(width, [])
         level.append(root)
         if len(level) % 2 == 0:
             self._add_subtree(2 * width, _node_hash(*level[-2:]))
 
     def _descend(self, leaf: int, start: int, end: int) -> tuple[bytes, int, int]:
-        """Return the root of the part of a subtree without `leaf`, and the bounds of the other part."""
+        """Go one level down towards `leaf`. Return the sibling's root, and the bounds of the child with the leaf."""
         middle = _middle(start, end)
         if leaf < middle:
             return self._subtree(middle, end), start, middle
         return self._subtree(start, middle), middle, end
 
     def _subtree(self, start: int, end: int) -> bytes:
+        """Return the root of the subtree over the leaves from `start` to before `end`."""
         width = end - start
         if width in self._complete:
             return self._complete[width][start // width]
@@ -100,29 +108,42 @@ class MerkleTree:
             middle = _middle(start, end)
             return _node_hash(self._subtree(start, middle), self._subtree(middle, end))
         block, first = divmod(start, self._block)
-        leaves = self._newest if block == self.size // self._block else self._read_block(block)
+        is_incomplete_block = block == self.size // self._block
+        leaves = self._newest if is_incomplete_block else self._read_block(block)
         return _root_of(leaves[first : first + width])
 
 
 def is_included(hashed: bytes, leaf: int, path: Sequence[bytes], tree: tuple[int, bytes]) -> bool:
     """Tell whether `path` proves that `hashed` is leaf number `leaf` of a tree (size, root)."""
     size, root = tree
-    roots = _climb(hashed, leaf, size - 1, path) if 0 <= leaf < size else None
-    return roots is not None and roots[1] == root
+    if not 0 <= leaf < size:
+        return False
+    roots = _climb(hashed, leaf, size - 1, path)
+    if roots is None:
+        return False
+    _, computed_root = roots
+    return computed_root == root
 
 
 def is_consistent(
     earlier: tuple[int, bytes], later: tuple[int, bytes], path: Sequence[bytes]
 ) -> bool:
     """Tell whether `path` proves that one tree (size, root) begins with all leaves of an earlier one."""
-    size, root = earlier
-    if not path or not 0 < size < later[0]:
-        return not path and earlier in (later, (0, EMPTY_ROOT))
-    first, *rest = [root, *path] if size.bit_count() == 1 else path
-    node, last = size - 1, later[0] - 1
+    earlier_size, earlier_root = earlier
+    later_size, later_root = later
+    if not path:  # only the same tree and the empty tree need no proof
+        return earlier in (later, (0, EMPTY_ROOT))
+    if not 0 < earlier_size < later_size:
+        return False
+    if earlier_size.bit_count() == 1:  # the earlier tree is a complete subtree, which proofs omit
+        path = [earlier_root, *path]
+    # The path starts at the largest complete subtree that ends with the earlier tree's last leaf.
+    node = earlier_size - 1
+    last = later_size - 1
     while node & 1:
-        node, last = node >> 1, last >> 1
-    return _climb(first, node, last, rest) == (root, later[1])
+        node >>= 1
+        last >>= 1
+    return _climb(path[0], node, last, path[1:]) == (earlier_root, later_root)
 
 
 def _climb(start: bytes, node: int, last: int, path: Sequence[bytes]) -> tuple[bytes, bytes] | None:
@@ -131,15 +152,22 @@ def _climb(start: bytes, node: int, last: int, path: Sequence[bytes]) -> tuple[b
     Returns the root of the tree that ends with this node, and that of the whole tree. Returns None if the
     path has a wrong length.
     """
-    prefix = whole = start
+    prefix_root = start
+    whole_root = start
     for sibling in path:
-        if not last:
-            return None
-        if node & 1 or node == last:
-            prefix, whole = _node_hash(sibling, prefix), _node_hash(sibling, whole)
-            while not node & 1:
-                node, last = node >> 1, last >> 1
+        if last == 0:
+            return None  # the path continues above the root
+        is_right_child = node & 1
+        if is_right_child or node == last:  # the sibling is on the left
+            prefix_root = _node_hash(sibling, prefix_root)
+            whole_root = _node_hash(sibling, whole_root)
+            while not node & 1:  # skip the levels in which the last node has no sibling
+                node >>= 1
+                last >>= 1
         else:
-            whole = _node_hash(whole, sibling)
-        node, last = node >> 1, last >> 1
-    return None if last else (prefix, whole)
+            whole_root = _node_hash(whole_root, sibling)
+        node >>= 1
+        last >>= 1
+    if last != 0:
+        return None  # the path ends below the root
+    return prefix_root, whole_root

@@ -95,12 +95,14 @@ class OverflowEngine(Engine[bytes]):
     ) -> None:
         """Without `inner` it is empty, and calls `create` for its first write."""
         self._inner = inner
-        self._directory, self._create = directory, create
+        self._directory = directory
+        self._create = create
         self._replaced = EngineStats()
-        """Of the files before the last `rewrite`."""
+        """The statistics of the files that `rewrite` has replaced."""
         self._backlog = Backlog(directory, self._write)
         self._newest = MemoryEngine[tuple[bytes | None]]()
-        """The value of each key that changed since the backlog began."""
+        """The value of each key that changed since the backlog began. It is in a tuple, so that a
+        deleted key, `(None,)`, differs from an unchanged one."""
 
     @property
     def is_behind(self) -> bool:
@@ -118,13 +120,15 @@ class OverflowEngine(Engine[bytes]):
         stored = iter(()) if self._inner is None else self._inner.scan(start, end)
         if not self._backlog.batches:
             return stored
-        kept = (row for row in stored if self._newest.get(row[0]) is None)
-        changed = ((k, value) for k, (value,) in self._newest.scan(start, end) if value is not None)
-        return merge(kept, changed, key=itemgetter(0))
+        unchanged = ((key, value) for key, value in stored if self._newest.get(key) is None)
+        newest = self._newest.scan(start, end)
+        changed = ((key, value) for key, (value,) in newest if value is not None)
+        return merge(unchanged, changed, key=itemgetter(0))
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        batch, was_behind = byte_changes(changes), self.is_behind
+        batch = byte_changes(changes)
+        was_behind = self.is_behind
         self._backlog.add(batch, sum(len(key) + len(value or b"") for key, value in batch))
         if self.is_behind:
             self._newest.batch((key, (value,)) for key, value in batch)
@@ -151,14 +155,16 @@ class OverflowEngine(Engine[bytes]):
         stats = self.stats()
         with contextlib.suppress(EngineError):  # its files are removed anyway
             self.close()
-        self._replaced, self._inner = stats, None
+        self._replaced = stats
+        self._inner = None
         self._backlog = Backlog(self._directory, self._write)
         self._newest = MemoryEngine()
         self.batch(rows)
 
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
-        old, new = self._replaced, EngineStats() if self._inner is None else self._inner.stats()
+        old = self._replaced
+        new = EngineStats() if self._inner is None else self._inner.stats()
         return EngineStats(old.user_bytes + new.user_bytes, old.written_bytes + new.written_bytes)
 
     def close(self) -> None:

@@ -31,11 +31,14 @@ def clear_other_engines(
     A crash at any point leaves files that the next start does not trust. Raises `NewerFormatError`, OSError.
     """
     parent = config.data_dir / ENGINE_DIRECTORY
-    for group in range(config.groups if parent.exists() else 0):
+    if not parent.exists():
+        return
+    for group in range(config.groups):
         path = parent / str(group)
-        if (old := engine_in(path)) in ("", config.engine):
+        old = engine_in(path)
+        if not old or old == config.engine:
             continue
-        has_known_format(path, FORMAT)
+        has_known_format(path, FORMAT)  # raises for a newer format, whose files must stay
         verify(group)
         path.with_suffix(".state").unlink(missing_ok=True)
         OsFilesystem().sync_dir(str(parent))
@@ -48,6 +51,7 @@ def clear_other_engines(
 
 
 def _keep(ledger: Path) -> Path:
+    """Rename a ledger durably to the first free name `GROUP.ended-N`, and return that path."""
     names = (ledger.with_suffix(f"{ENDED}{number}") for number in count(1))
     kept = ledger.rename(next(name for name in names if not name.exists()))
     OsFilesystem().sync_dir(str(ledger.parent))

@@ -35,6 +35,7 @@ def engine_damage(name: str, node_dir: Path) -> list[str]:
 
 
 def _read_all(name: str, directory: Path) -> None:
+    """Read every record of an engine, and raise an error if it is damaged. This runs in the child."""
     require_known_format(directory, FORMAT)
     if name == "ledger":
         CheckedLedger(directory)

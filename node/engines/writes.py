@@ -10,22 +10,31 @@ from wal.faults.emulated_disk import EmulatedDisk
 
 
 class EngineWrites:
-    """Main thread. It never waits: if the disk falls behind, the writes of the log do."""
+    """Adds the engines' writes to the disk's backlog. Main thread.
+
+    It never waits. If the disk falls behind, the log's writes wait instead.
+    """
 
     def __init__(self, engines: Sequence[EngineDirectory], disk: EmulatedDisk) -> None:
-        self._engines, self._disk = engines, disk
+        self._engines = engines
+        self._disk = disk
         self._counted: dict[EngineDirectory, int] = {}
+        """The bytes that each engine had written at the last check."""
         self._check_at = 0
-        self.check(0)  # or the writes before the first look would be free
+        self.check(0)  # or the writes before the first check would be free
 
     def check(self, now: int) -> None:
-        """Charge once a second, and at most the size of the files, because the page cache absorbs overwrites."""
+        """Charge the disk for the engines' new writes, once a second."""
         if not self._disk.is_on:
             self._counted = {}
-        elif now >= self._check_at:
-            self._check_at = now + SECOND
-            for each in self._engines:
-                written = each.engine.stats().written_bytes
-                if (new := written - self._counted.get(each, written)) > 0:
-                    self._disk.write_back(ENGINE_DIRECTORY, min(new, each.file_bytes()))
-                self._counted[each] = written
+            return
+        if now < self._check_at:
+            return
+        self._check_at = now + SECOND
+        for directory in self._engines:
+            written = directory.engine.stats().written_bytes
+            new_bytes = written - self._counted.get(directory, written)
+            if new_bytes > 0:
+                # The page cache absorbs overwrites, so the disk gets at most the size of the files.
+                self._disk.write_back(ENGINE_DIRECTORY, min(new_bytes, directory.file_bytes()))
+            self._counted[directory] = written

@@ -46,10 +46,9 @@ class PieceWindow:
         """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
         new = []
         while len(self._requests) < PIECES_UNDER_WAY:
-            if size:
-                wanted = size - self._asked
-            else:  # only the first piece, whose answer tells the size
-                wanted = 0 if self._asked else FIRST_BYTES
+            if not size and self._asked:
+                break  # wait for the first piece, which tells the size
+            wanted = size - self._asked if size else FIRST_BYTES
             if wanted <= 0:
                 break
             length = min(self._piece_bytes, wanted)
