@@ -19,10 +19,12 @@ def draw(seed: int, stream: int, number: int) -> int:
 
 
 def _origin(seed: int, stream: int) -> int:
+    """Return the counter value at which a stream begins. Large odd factors spread the streams apart."""
     return (seed * 0xD6E8FEB86659FD93 + stream * 0x9E3779B97F4A7C15) & _MASK
 
 
 def _mixed(value: int) -> int:
+    """Hash a counter value to 64 random bits."""
     value &= _MASK
     value = ((value ^ (value >> 32)) * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK

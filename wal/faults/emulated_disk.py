@@ -24,10 +24,11 @@ class EmulatedDisk:
     def __init__(
         self, clock: Callable[[], int] = monotonic_ns, sleep: Callable[[float], None] | None = None
     ) -> None:
-        self.clock, self._sleep = clock, sleep or time.sleep
+        self.clock = clock
+        self._sleep = sleep or time.sleep
         self.is_on = False
         self.is_cold = True
-        """Whether reads pay. After `warm`, all files count as cached."""
+        """Whether reads take time. After `warm`, all files count as cached."""
         self.worked_until_ns = 0
         """The end of the latest wait, perhaps in the future. A disk that works is slow, but not stalled."""
         self._model = CachedDisk(Disk())
@@ -39,18 +40,18 @@ class EmulatedDisk:
 
     @property
     def disk(self) -> Disk:
-        """What it can do."""
+        """The limits of the emulated disk."""
         return self._model.disk
 
     def change(self, disk: Disk) -> None:
-        """Become another disk, also for the operations under way. Use `FaultBoard.emulate`."""
+        """Change the limits, also for the operations in progress. Callers use `FaultBoard.emulate`."""
         with self._lock:
             if disk != self.disk:
                 self._model.change(self.clock(), disk)
             self.is_on = bool(disk)
 
     def warm(self) -> None:
-        """End the start of a node."""
+        """Treat all files as cached from now on. A node calls this when it has started."""
         with self._lock:
             self.is_cold = False
             self._model.forget_reads()
@@ -66,7 +67,10 @@ class EmulatedDisk:
             self.write_all(asked_ns, [(file, offset, size)])
 
     def write_all(self, asked_ns: int, writes: Iterable[tuple[Hashable, int, int]]) -> None:
-        """As `write`, for several. Another thread's sync finds all their pages, even while this one waits."""
+        """Wait for several buffered writes, each given as (file, offset, size).
+
+        All their pages become dirty before the wait, so that another thread's sync covers them.
+        """
         work = Work()
         with self._lock:
             for file, offset, size in writes:
@@ -84,13 +88,18 @@ class EmulatedDisk:
                 self._model.write_back(self.clock(), file, unseen_bytes)
 
     def unwritten(self, asked_ns: int, file: Hashable | None) -> list[Work]:
-        """Begin a sync: return what `sync` must wait for. None means all files."""
+        """Begin the sync of a file, or with None of all files. Return the work that `sync` must wait for."""
         with self._lock:
+            # Forget the syncs that had ended when this one was requested.
             self._syncing = {
-                key: x for key, x in self._syncing.items() if x or x.served_ns > asked_ns
+                key: work
+                for key, work in self._syncing.items()
+                if work or work.served_ns > asked_ns
             }
             self._syncing.setdefault(file, Work()).add(self._model.sync(asked_ns, file))
-            return [x for key, x in self._syncing.items() if file is None or key in (file, None)]
+            if file is None:
+                return list(self._syncing.values())
+            return [work for key, work in self._syncing.items() if key in (file, None)]
 
     def sync(self, asked_ns: int, works: list[Work], store: Store = None) -> None:
         """Wait for the end of a sync."""
@@ -119,26 +128,39 @@ class EmulatedDisk:
     def _wait(
         self, asked_ns: int, works: list[Work], latency_ns: int = 0, store: Store = None
     ) -> None:
-        due_ns, is_last = asked_ns, False
-        while not is_last:
-            self._sleep_until(due_ns)
-            with self._lock:
-                if work := next(filter(None, works), None):
-                    due_ns = self._model.serve(due_ns, work)
-                if is_last := not any(works):
-                    served_ns = max(due_ns, *(each.served_ns for each in works))
-                    due_ns = self._model.device.keep_busy(served_ns, latency_ns)
-                if due_ns > asked_ns:
-                    self.worked_until_ns = max(self.worked_until_ns, due_ns)
+        """Sleep until the disk has done `works`, and for `latency_ns` more. Call `store` just before the end."""
+        due_ns = self._serve(asked_ns, works, latency_ns)
         if store is not None:
-            self._sleep_until(due_ns - 2 * self._store_ns)
+            self._sleep_until(due_ns - 2 * self._store_ns)  # twice its usual time, as a margin
             began_ns = self.clock()
             store()
-            self._store_ns += (self.clock() - began_ns - self._store_ns) // 4
+            took_ns = self.clock() - began_ns
+            self._store_ns += (took_ns - self._store_ns) // 4  # a moving average
         if due_ns > asked_ns:
             self._sleep_until(due_ns)
             with self._lock:
                 self._model.device.delivered(asked_ns, due_ns, self.clock())
+
+    def _serve(self, asked_ns: int, works: list[Work], latency_ns: int) -> int:
+        """Book `works` on the disk, one short turn at a time. Return when the operation completes.
+
+        The thread sleeps between two turns, so that other threads get their turns on the disk.
+        """
+        due_ns = asked_ns
+        is_done = False
+        while not is_done:
+            self._sleep_until(due_ns)
+            with self._lock:
+                unfinished = next(filter(None, works), None)
+                if unfinished is not None:
+                    due_ns = self._model.serve(due_ns, unfinished)
+                is_done = not any(works)
+                if is_done:  # another thread may have booked the last turn of a shared work
+                    served_ns = max(due_ns, *(work.served_ns for work in works))
+                    due_ns = self._model.device.keep_busy(served_ns, latency_ns)
+                if due_ns > asked_ns:
+                    self.worked_until_ns = max(self.worked_until_ns, due_ns)
+        return due_ns
 
     def _sleep_until(self, due_ns: int) -> None:
         if (left_ns := due_ns - self.clock()) > 0:

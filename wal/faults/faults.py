@@ -77,9 +77,12 @@ class DiskFault:
             raise ValueError(f"kind: {self.kind!r} is not one of {get_args(FaultKind)}")
         if self.kind in ("slow", "stall", "fail") and self.on not in OPERATIONS:
             raise ValueError(f"on: {self.on!r} is not one of {OPERATIONS}")
-        own = {"slow": ["delay_ms"], "full": ["quota"]}.get(self.kind, [])
-        for name in ("for_ms", "times", "odds", *own):
+        for name in ("for_ms", "times", "odds"):
             as_number(name, getattr(self, name))
+        if self.kind == "slow":
+            as_number("delay_ms", self.delay_ms)
+        if self.kind == "full":
+            as_number("quota", self.quota)
 
     def __str__(self) -> str:
         """Return one readable line."""
@@ -99,10 +102,16 @@ class DiskFault:
             case "lie":
                 what = "syncs report success and store nothing"
             case _:
-                what = f"{self.effect} at {self.point}{self.files and ' of '}{self.files}"
-        often = f", {self.times} times" if self.times > 1 else ", once" if self.times else ""
-        share = f", {self.odds} % of them" if self.odds < 100 else ""
-        return f"{what}{share}{often}, for {self.for_ms / 1000:g} s"
+                what = f"{self.effect} at {self.point}"
+                if self.files:
+                    what += f" of {self.files}"
+        if self.odds < 100:
+            what += f", {self.odds} % of them"
+        if self.times > 1:
+            what += f", {self.times} times"
+        elif self.times:
+            what += ", once"
+        return f"{what}, for {self.for_ms / 1000:g} s"
 
 
 class FaultReport(msgspec.Struct, frozen=True):
@@ -119,19 +128,21 @@ class FaultReport(msgspec.Struct, frozen=True):
 
 
 @dataclass(slots=True)
-class _Standing:
+class _FaultState:
     """A fault, and what it has done so far."""
 
     fault: DiskFault
     until_ns: int
     quota: Quota
-    met: int = 0
-    """Operations that it could have struck."""
-    bites: int = 0
-    bit_ns: int = -1
+    candidates: int = 0
+    """Operations that it could have affected."""
+    hits: int = 0
+    last_hit_ns: int = -1
     where: str = ""
-    over: bool = False
-    healed: bool = False
+    is_over: bool = False
+    """Whether it affects no further operation."""
+    is_healed: bool = False
+    """Whether the operations that it delays may continue at once."""
 
     @property
     def waits(self) -> bool:
@@ -158,9 +169,9 @@ class FaultBoard:
         self.usual_place = ""
         """If set, the points of this directory also cover every directory that has no points of its own."""
         self.bites = 0
-        """Strikes of all faults since the start."""
+        """How often any fault has taken effect since the start."""
         self.bit_ns = -1
-        """When a fault last struck, on the clock; -1: never."""
+        """When a fault last took effect, on the clock; -1: never."""
         self.has_lied = False
         """Whether any sync was skipped since the start."""
         self.sync_delay_us = 0
@@ -173,10 +184,10 @@ class FaultBoard:
         self._changed = threading.Condition()
         self._releases = 0
         self._observer: Callable[[str, str], None] | None = None
-        self._standing: list[_Standing] = []
-        self._over: deque[_Standing] = deque(maxlen=REPORTS_MAX)
+        self._active: list[_FaultState] = []
+        self._ended: deque[_FaultState] = deque(maxlen=REPORTS_MAX)
 
-    # ---- setting and looking ---------------------------------------------------------------
+    # ---- setting and reporting -------------------------------------------------------------
 
     def set(self, fault: DiskFault) -> None:
         """Activate a fault. ValueError if there are too many already."""
@@ -184,12 +195,12 @@ class FaultBoard:
             raise wrong_type("fault", "a DiskFault", fault)
         with self._changed:
             self._sweep()
-            if len(self._standing) >= FAULTS_MAX:
+            if len(self._active) >= FAULTS_MAX:
                 raise ValueError(f"{FAULTS_MAX} disk faults are already active; heal them first")
             until = self._clock() + fault.for_ms * MS
             free = as_number("quota", fault.quota) if fault.kind == "full" else 0
             quota = Quota(as_count("quota", max(0, free)), fault.writes)
-            self._standing.append(_Standing(fault, until, quota))
+            self._active.append(_FaultState(fault, until, quota))
             self._arm()
 
     def delay_syncs(self, delay_us: int) -> None:
@@ -214,17 +225,19 @@ class FaultBoard:
         """End the fault with this number, or with 0 every fault; return the states of those that were active."""
         with self._changed:
             self._sweep()
-            healed = [each for each in self._standing if number in (0, each.fault.number)]
-            for each in healed:
-                each.over = each.healed = True
-            for each in self._over:  # its last strike may still delay an operation
-                each.healed |= number in (0, each.fault.number)
+            healed = [state for state in self._active if number in (0, state.fault.number)]
+            for state in healed:
+                state.is_over = True
+                state.is_healed = True
+            for state in self._ended:  # the last hit of an ended fault may still delay an operation
+                if number in (0, state.fault.number):
+                    state.is_healed = True
             self._sweep()
             self._changed.notify_all()
-            return [self._report(each) for each in healed]
+            return [self._report(state) for state in healed]
 
     def release(self) -> None:
-        """Let the operations go on that wait now. The faults stay. A signal handler may call this."""
+        """Wake the operations that are waiting now. The faults stay active. A signal handler may call this."""
         with self._changed:
             self._releases += 1
             self._changed.notify_all()
@@ -233,7 +246,7 @@ class FaultBoard:
         """Return the ended faults, then the active ones."""
         with self._changed:
             self._sweep()
-            return [self._report(each) for each in (*self._over, *self._standing)]
+            return [self._report(state) for state in (*self._ended, *self._active)]
 
     @property
     def standing(self) -> int:
@@ -242,9 +255,9 @@ class FaultBoard:
             return 0
         with self._changed:
             self._sweep()
-            return len(self._standing)
+            return len(self._active)
 
-    # ---- biting ----------------------------------------------------------------------------
+    # ---- taking effect ---------------------------------------------------------------------
 
     def before(self, operation: DiskOperation, path: str) -> None:
         """Apply the faults before an operation: it may wait, raise OSError, or end the process."""
@@ -253,13 +266,13 @@ class FaultBoard:
         if operation == "sync" and self.sync_delay_us:
             self.emulated.delay(1000 * self.sync_delay_us)
         self._at_point(operation, path, "before")
-        for each in self._matching(operation):
-            if not self._bite(each, operation, path):
+        for state in self._matching(operation):
+            if not self._hit(state, operation, path):
                 continue
-            if each.fault.kind == "slow":
-                self._wait(each, min(each.until_ns, self._clock() + each.fault.delay_ms * MS))
-            elif each.fault.kind == "stall":
-                self._wait(each, each.until_ns)
+            if state.fault.kind == "slow":
+                self._wait(state, min(state.until_ns, self._clock() + state.fault.delay_ms * MS))
+            elif state.fault.kind == "stall":
+                self._wait(state, state.until_ns)
             else:
                 raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 
@@ -277,110 +290,126 @@ class FaultBoard:
 
     def take(self, path: str, demand: Demand) -> int:
         """Account for a change of data, and return how many bytes of its span can be stored."""
-        size = stored = len(demand.span)
-        with self._changed:  # all the time: other threads use the same space
+        size = len(demand.span)
+        stored = size
+        with self._changed:  # held throughout, because other threads use the same space
             fulls = self._fulls()
             self.freed(demand.freed)
-            for each in fulls:
-                if (fit := each.quota.fit(demand)) < stored and self._bite(each, "write", path):
-                    stored = fit
-            for each in self._standing:
-                is_due = each.fault.kind == "short" and 0 < size == stored
-                if is_due and self._bite(each, "write", path):
-                    stored = Stream(each.fault.seed, "short", each.met).below(size) & -BLOCK
+            for state in fulls:
+                fitting = state.quota.fit(demand)
+                if fitting < stored and self._hit(state, "write", path):
+                    stored = fitting
+            for state in self._active:
+                is_still_whole = size > 0 and stored == size
+                if (
+                    state.fault.kind == "short"
+                    and is_still_whole
+                    and self._hit(state, "write", path)
+                ):
+                    cut = Stream(state.fault.seed, "short", state.candidates).below(size)
+                    stored = cut - cut % BLOCK
             if demand.is_allocation and stored < size:
                 return 0
-            for each in fulls:
-                each.quota.charge(demand, stored)
+            for state in fulls:
+                state.quota.charge(demand, stored)
         return stored
 
     def tightest(self) -> tuple[DiskFault, int] | None:
-        """Return the fault `full` that leaves the fewest bytes free, and their number."""
-        fulls = [(each.fault, each.quota.left) for each in self._fulls()]
-        return min(fulls, key=lambda full: full[1], default=None)
+        """Return the active `full` fault with the least free space, and that space in bytes; None if there is none."""
+        tightest = min(self._fulls(), key=lambda state: state.quota.left, default=None)
+        return None if tightest is None else (tightest.fault, tightest.quota.left)
 
     def refuses_files(self, path: str) -> bool:
         """Tell whether a full disk has no space for another file."""
-        fulls = [each for each in self._fulls() if not each.quota.left]
-        return any(self._bite(each, "create", path) for each in fulls)
+        fulls = [state for state in self._fulls() if not state.quota.left]
+        return any(self._hit(state, "create", path) for state in fulls)
 
     def skips_sync(self, path: str) -> bool:
         """Tell whether the disk only pretends to sync."""
         with self._changed:
-            lies = [each for each in self._standing if each.fault.kind == "lie"]
-        skips = any(self._bite(each, "sync", path) for each in lies)
+            lies = [state for state in self._active if state.fault.kind == "lie"]
+        skips = any(self._hit(state, "sync", path) for state in lies)
         self.has_lied |= skips
         return skips
 
     def freed(self, size: int) -> None:
         """Note that space was freed."""
         with self._changed:
-            for each in self._standing:
-                each.quota.left += size
+            for state in self._active:
+                state.quota.left += size
 
-    def _fulls(self) -> list[_Standing]:
+    def _fulls(self) -> list[_FaultState]:
+        """Return the active faults of the kind `full`."""
         with self._changed:
             self._sweep()
-            return [each for each in self._standing if each.fault.kind == "full"]
+            return [state for state in self._active if state.fault.kind == "full"]
 
     def _at_point(self, operation: DiskOperation, path: str, moment: str) -> None:
+        """Apply the faults at the named point `DIRECTORY.OPERATION.MOMENT`, and tell the observer."""
         directory = path if operation == "dir-sync" else path.rpartition("/")[0]
-        point = f"{directory.rpartition('/')[2]}.{operation}.{moment}"
+        directory_name = directory.rpartition("/")[2]
+        point = f"{directory_name}.{operation}.{moment}"
         if self.usual_place and point not in POINTS:
             point = f"{self.usual_place}.{operation}.{moment}"
         if self._observer is not None and point in POINTS:
             self._observer(point, path)
         with self._changed:
             self._sweep()
-            found = [each for each in self._standing if each.fault.point == point]
-        for each in found:
-            if each.fault.files and not fnmatchcase(path, f"*/{each.fault.files}"):
+            found = [state for state in self._active if state.fault.point == point]
+        for state in found:
+            if state.fault.files and not fnmatchcase(path, f"*/{state.fault.files}"):
                 continue
-            if not self._bite(each, operation, path):
+            if not self._hit(state, operation, path):
                 continue
-            if each.fault.effect == "kill":
+            if state.fault.effect == "kill":
                 self._end(f"killed at {point} ({path})")
-            if each.fault.effect == "stall":
-                self._wait(each, each.until_ns)
+            if state.fault.effect == "stall":
+                self._wait(state, state.until_ns)
             else:
                 raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 
-    def _matching(self, operation: DiskOperation) -> list[_Standing]:
+    def _matching(self, operation: DiskOperation) -> list[_FaultState]:
+        """Return the active faults that delay or fail this kind of operation."""
         with self._changed:
             self._sweep()
             return [
-                each
-                for each in self._standing
-                if each.fault.kind in ("slow", "stall", "fail") and each.fault.on == operation
+                state
+                for state in self._active
+                if state.fault.kind in ("slow", "stall", "fail") and state.fault.on == operation
             ]
 
-    def _bite(self, each: _Standing, operation: DiskOperation, path: str) -> bool:
-        """Tell whether a fault strikes here, and count it."""
-        fault = each.fault
+    def _hit(self, state: _FaultState, operation: DiskOperation, path: str) -> bool:
+        """Decide whether a fault takes effect on this operation. If so, count the hit, and report the first."""
+        fault = state.fault
         with self._changed:
-            if each.over:
+            if state.is_over:
                 return False
-            each.met += 1
-            draws = Stream(fault.seed, fault.kind, each.met)
+            state.candidates += 1
+            draws = Stream(fault.seed, fault.kind, state.candidates)
             if fault.odds < 100 and draws.below(100) >= fault.odds:
                 return False
-            each.bites += 1
-            each.bit_ns = self.bit_ns = self._clock()
-            each.where = f"{operation} of {path.rsplit('/', 1)[-1]}"
+            state.hits += 1
+            state.last_hit_ns = self._clock()
+            self.bit_ns = state.last_hit_ns
+            state.where = f"{operation} of {path.rsplit('/', 1)[-1]}"
             self.bites += 1
-            each.over = 0 < fault.times <= each.bites and not each.waits
-            first = each.bites == 1
-        if first:
+            is_used_up = 0 < fault.times <= state.hits
+            state.is_over = is_used_up and not state.waits  # a stall stays active while it lasts
+            is_first_hit = state.hits == 1
+        if is_first_hit:
             name = f" (fault {fault.number})" if fault.number else ""
-            self._tell(f"{fault.kind}: {fault}; it took effect at the {each.where}{name}")
+            self._tell(f"{fault.kind}: {fault}; it took effect at the {state.where}{name}")
         return True
 
-    def _wait(self, each: _Standing, until_ns: int) -> None:
-        """Wait until a time, or until the fault ends."""
+    def _wait(self, state: _FaultState, until_ns: int) -> None:
+        """Wait until a time, until the fault is healed, or until `release` is called."""
         with self._changed:
             releases = self._releases
-            while not each.healed and (left := until_ns - self._clock()) > 0:
-                self._changed.wait(left / 1e9)
+            while not state.is_healed:
+                left_ns = until_ns - self._clock()
+                if left_ns <= 0:
+                    return
+                self._changed.wait(left_ns / 1e9)
                 if self._releases != releases:
                     return
 
@@ -389,19 +418,21 @@ class FaultBoard:
         if not self.armed:
             return
         now = self._clock()
-        for each in self._standing:
-            each.over = each.over or now >= each.until_ns
-        self._over.extend(each for each in self._standing if each.over)
-        self._standing = [each for each in self._standing if not each.over]
+        for state in self._active:
+            if now >= state.until_ns:
+                state.is_over = True
+        self._ended.extend(state for state in self._active if state.is_over)
+        self._active = [state for state in self._active if not state.is_over]
         self._arm()
 
     def _arm(self) -> None:
-        self.has_faults = bool(self._standing or self.sync_delay_us or self._observer)
+        """Update the flags that operations read without the lock. The lock is held."""
+        self.has_faults = bool(self._active or self.sync_delay_us or self._observer)
         self.armed = self.has_faults or self.emulated.is_on
         self.on_armed(self.armed)
 
-    def _report(self, each: _Standing) -> FaultReport:
+    def _report(self, state: _FaultState) -> FaultReport:
         now = self._clock()
-        ago = -1 if each.bit_ns < 0 else (now - each.bit_ns) // MS
-        left = 0 if each.over else max(0, each.until_ns - now) // MS
-        return FaultReport(each.fault, each.bites, ago, left, each.where)
+        ago_ms = -1 if state.last_hit_ns < 0 else (now - state.last_hit_ns) // MS
+        left_ms = 0 if state.is_over else max(0, state.until_ns - now) // MS
+        return FaultReport(state.fault, state.hits, ago_ms, left_ms, state.where)

@@ -55,7 +55,8 @@ class FaultFile:
         if not self._board.armed:
             self._inner.pwritev(buffers, offset)
             return
-        board, path = self._board, self._path
+        board = self._board
+        path = self._path
         board.before("write", path)
         if self._dsync:
             board.before("sync", path)
@@ -103,7 +104,7 @@ class FaultFile:
             self._sync(self._inner.datasync)
             return
         self._inner.datasync()
-        if self._board.armed:  # perhaps since the start of the disk
+        if self._board.armed:  # a fault was set during the sync
             self._board.after("sync", self._path)
 
     def sync(self) -> None:
@@ -112,7 +113,7 @@ class FaultFile:
             self._sync(self._inner.sync)
             return
         self._inner.sync()
-        if self._board.armed:  # perhaps since the start of the disk
+        if self._board.armed:  # a fault was set during the sync
             self._board.after("sync", self._path)
 
     def truncate(self, length: int) -> None:
@@ -150,6 +151,10 @@ class FaultFile:
         self._inner.close()
 
     def _write(self, write: Callable[[], None], offset: int, size: int) -> None:
+        """Call the host's `write`, and wait as long as the emulated disk would take.
+
+        With `dsync` the write is also a sync, so `_store` decides when to call it.
+        """
         emulated = self._board.emulated
         asked_ns = emulated.clock()
         if not self._dsync:
@@ -161,6 +166,7 @@ class FaultFile:
             emulated.write_through(asked_ns, self._path)
 
     def _sync(self, sync: Callable[[], None]) -> None:
+        """Call the host's `sync`, with the faults and the time of the emulated disk."""
         self._before_sync()
         if self._board.skips_sync(self._path):
             return
@@ -168,7 +174,11 @@ class FaultFile:
         self._board.after("sync", self._path)
 
     def _store(self, asked_ns: int, store: Callable[[], None]) -> None:
-        """Only power-loss mode shows when the host syncs. Without it, the earliest moment hides the most."""
+        """Call the host's sync (`store`) within the time of an emulated sync.
+
+        In power-loss mode it runs at the end, so that a power cut during the wait loses the data.
+        Otherwise it runs first, so that the emulated time hides as much of the host's time as possible.
+        """
         emulated = self._board.emulated
         works = emulated.unwritten(asked_ns, self._path)
         if isinstance(self._inner, WriteBackFile):
@@ -178,6 +188,7 @@ class FaultFile:
             emulated.sync(asked_ns, works)
 
     def _before_sync(self) -> None:
+        """Apply the faults before a sync. In power-loss mode, a failed sync drops its data, as on Linux."""
         try:
             self._board.before("sync", self._path)
         except OSError:
@@ -186,13 +197,18 @@ class FaultFile:
             raise
 
     def _room(self, offset: int, size: int) -> int:
+        """Take the space for a write. Return how many of its bytes the faults allow."""
         if not self._board.has_faults:
             return size
         return self._board.take(self._path, self._demand(offset, size))
 
     def _demand(self, offset: int, size: int) -> Demand:
-        """A `File` does not show its holes, and a log makes none. So it has all space up to its end."""
-        length, span = self._inner.size(), range(offset, offset + size)
+        """Return the space that a write needs: its part beyond the end of the file.
+
+        A `File` does not show its holes, and a log makes none. So all space up to the end counts as allocated.
+        """
+        length = self._inner.size()
+        span = range(offset, offset + size)
         holes = (range(max(offset, length), span.stop),)
         return Demand(holes, span=span, growth=max(0, span.stop - length))
 
@@ -201,13 +217,19 @@ class _ColdFile:
     """A `ReadFile` that is not in the cache of the emulated disk."""
 
     def __init__(self, inner: ReadFile, path: str, emulated: EmulatedDisk) -> None:
-        self._inner, self._path, self._emulated = inner, path, emulated
+        self._inner = inner
+        self._path = path
+        self._emulated = emulated
 
     def pread(self, length: int, offset: int) -> bytes:
-        """The zeros behind the end of a log count as reserved blocks, which no disk has to read."""
+        """Read, and wait as long as the emulated disk would take.
+
+        Trailing zeros take no time. They stand for the reserved blocks after a log's end, which no disk reads.
+        """
         asked_ns = self._emulated.clock()
         found = self._inner.pread(length, offset)
-        size = 0 if found == bytes(len(found)) else len(found.rstrip(b"\0"))
+        is_blank = found == bytes(len(found))  # much faster than `rstrip` on only zeros
+        size = 0 if is_blank else len(found.rstrip(b"\0"))
         self._emulated.read(asked_ns, self._path, offset, size)
         return found
 
@@ -231,7 +253,7 @@ class FaultFilesystem:
 
     @property
     def has_slow_zeros(self) -> bool:
-        """Whether zeros would take time from an emulated disk, on which they make no later sync faster."""
+        """Whether the log should avoid zero-filling. On an emulated disk it takes time, and speeds up no sync."""
         return self.board.armed and self.board.emulated.disk.is_limited
 
     def open(self, path: str, *, create: bool = False) -> File:
@@ -252,7 +274,8 @@ class FaultFilesystem:
 
     def open_read(self, path: str) -> ReadFile:
         """See `Filesystem.open_read`. Files that are only read have no faults."""
-        file, emulated = self._inner.open_read(path), self.board.emulated
+        file = self._inner.open_read(path)
+        emulated = self.board.emulated
         return _ColdFile(file, path, emulated) if emulated.is_on and emulated.is_cold else file
 
     def capabilities(self, directory: str) -> frozenset[Capability]:
@@ -340,7 +363,7 @@ def flip_bit(fs: Filesystem, path: str, offset: int, bit: int) -> Flip:
         found = file.pread(1, offset)
         if not found:
             raise ValueError(f"{path}: ends before byte {offset}")
-        after = found[0] ^ 1 << bit
+        after = found[0] ^ (1 << bit)
         file.pwritev([bytes([after])], offset)
         file.datasync()
     return Flip(path, offset, bit, found[0], after)

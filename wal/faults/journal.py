@@ -41,13 +41,15 @@ class Entry:
                 first = max(self.offset - start, 0)
                 view[first:] = bytes(len(view) - first)
             return
-        low, high = max(self.offset, start), min(self.offset + self.length, end)
-        if low < high:
-            source = self.data
+        low = max(self.offset, start)
+        high = min(self.offset + self.length, end)
+        if low >= high:
+            return
+        if self.data is None:
             piece = bytes(high - low)
-            if source is not None:
-                piece = source[low - self.offset : high - self.offset]
-            view[low - start : high - start] = piece
+        else:
+            piece = self.data[low - self.offset : high - self.offset]
+        view[low - start : high - start] = piece
 
     def write(self, file: File) -> None:
         """Apply it to the file below."""
@@ -107,7 +109,9 @@ class Inode:
                     entry.write(self.below)
                 entry.state = EntryState.SAFE if self.below is None else EntryState.WRITTEN
         if not any(entry.state is EntryState.LOST for entry in self.journal):
-            self.journal = [e for e in self.journal if e.state is not EntryState.WRITTEN]
+            self.journal = [
+                entry for entry in self.journal if entry.state is not EntryState.WRITTEN
+            ]
 
     def dirty(self) -> Iterator[Entry]:
         """Yield the entries that are not synced."""
@@ -115,19 +119,30 @@ class Inode:
 
 
 def tear_file(inode: Inode, draws: Stream) -> tuple[int, int]:
-    """Write a random part of a file's unsynced data below. Return how many sectors, how many written."""
+    """Write a random part of a file's unsynced data to the real file, as a power cut may.
+
+    Returns the number of unsynced sectors, and how many of them were written.
+    """
     below = inode.below
-    old = 0 if below is None else below.size()
-    ends = ((entry.offset, old if entry.cut else entry.end) for entry in inode.dirty())
-    touched = sectors_of((min(pair), max(pair)) for pair in ends)
+    old_size = 0 if below is None else below.size()
+    ranges = []
+    for entry in inode.dirty():
+        if entry.cut:  # a truncation changes the bytes between the old and the new length
+            ranges.append((min(entry.offset, old_size), max(entry.offset, old_size)))
+        else:
+            ranges.append((entry.offset, entry.end))
+    touched = sectors_of(ranges)
     if below is None or not touched:
         return len(touched), 0
-    remains = ended_early(surviving_content(touched, old, inode.size, draws), old, draws)
-    places = [sector * SECTOR_BYTES for sector in remains.sectors]
-    content = [(place, inode.read(SECTOR_BYTES, place)) for place in places]
-    if remains.size != old:
+    remains = surviving_content(touched, old_size, inode.size, draws)
+    remains = ended_early(remains, old_size, draws)
+    offsets = [sector * SECTOR_BYTES for sector in remains.sectors]
+    # Read all sectors first, because the truncation changes what a read returns.
+    contents = {offset: inode.read(SECTOR_BYTES, offset) for offset in offsets}
+    if remains.size != old_size:
         below.truncate(remains.size)
-    for place, data in content:
-        if data[: max(0, remains.size - place)]:
-            below.pwritev([data[: remains.size - place]], place)
-    return len(touched), len(places)
+    for offset, content in contents.items():
+        within_file = content[: max(0, remains.size - offset)]
+        if within_file:
+            below.pwritev([within_file], offset)
+    return len(touched), len(offsets)

@@ -18,7 +18,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from wal.errors import LockedError
 from wal.faults.draws import Stream
@@ -65,7 +65,8 @@ class Inode:
 
     def sync(self) -> None:
         """Make everything durable, except what a failed sync dropped earlier."""
-        dirty, self.dirty = self.dirty, []
+        dirty = self.dirty
+        self.dirty = []
         for start, end in dirty:
             self._store(start, end)
         if len(self.durable) != len(self.content):
@@ -74,8 +75,11 @@ class Inode:
     def sync_range(self, start: int, end: int) -> None:
         """Make the bytes from `start` to `end` durable, and no others."""
         self._store(start, end)
-        around = [((low, min(high, start)), (max(low, end), high)) for low, high in self.dirty]
-        self.dirty = [(low, high) for pair in around for low, high in pair if low < high]
+        remaining = []
+        for low, high in self.dirty:
+            remaining.append((low, min(high, start)))  # the part before the synced range
+            remaining.append((max(low, end), high))  # the part after it
+        self.dirty = [(low, high) for low, high in remaining if low < high]
 
     def is_settled(self, offset: int) -> bool:
         """Tell whether a byte is durable, and no newer write to it is pending."""
@@ -89,8 +93,7 @@ class Inode:
         """Return to the durable content, plus (with `draws`) a random part of the rest."""
         if draws is not None and self.dirty:
             sectors = sectors_of(self.dirty)
-            sizes = len(self.durable), len(self.content)
-            remains = surviving_content(sectors, *sizes, draws)
+            remains = surviving_content(sectors, len(self.durable), len(self.content), draws)
             self._resize(remains.size)
             for sector in remains.sectors:
                 self._store(sector * SECTOR_BYTES, min((sector + 1) * SECTOR_BYTES, remains.size))
@@ -106,6 +109,7 @@ class Inode:
             self.durable[start:end] = self.content[start:end]
 
     def _resize(self, size: int) -> None:
+        """Cut the durable content to `size`, or extend it with zeros."""
         del self.durable[size:]
         self.durable.extend(bytes(size - len(self.durable)))
 
@@ -182,6 +186,7 @@ class MemoryFile:
         self._disk.end(operation, self.path)
 
     def _sync(self, operation: str, start: int = 0, end: int | None = None) -> None:
+        """Make the file or a range durable. A failed sync marks all data as clean, as Linux does."""
         try:
             self._begin(operation)
         except OSError:
@@ -213,8 +218,14 @@ class MemoryLock:
         self._disk.locked.remove(self._path)
 
 
-Change = tuple[str, str, Inode | None]
-"""A change of names: the path, the old path of a rename or "", and the file; None: removed."""
+class Change(NamedTuple):
+    """A change of names: a creation, a rename or a removal."""
+
+    path: str
+    source: str
+    """The old path of a renamed file; else empty."""
+    inode: Inode | None
+    """The file that `path` names afterwards; None after a removal."""
 
 
 class MemoryDisk:
@@ -253,8 +264,9 @@ class MemoryDisk:
     def power_cut(self, draws: Stream | None) -> None:
         """Lose what is not durable: everything, or (with `draws`) a random part."""
         self.kill()
-        for change in () if draws is None else surviving_names(self.pending, draws):
-            _change(self.durable_names, change)
+        if draws is not None:
+            for change in surviving_names(self.pending, draws):
+                _change(self.durable_names, change)
         self.pending.clear()
         self.names = dict(self.durable_names)
         for path in sorted(self.names):
@@ -298,9 +310,10 @@ class MemoryDisk:
 
     def flush_names(self, directory: str) -> None:
         """Make the names of a directory durable."""
-        pending, self.pending = self.pending, []
+        pending = self.pending
+        self.pending = []
         for change in pending:
-            if change[0].rpartition("/")[0] == directory:
+            if change.path.rpartition("/")[0] == directory:
                 _change(self.durable_names, change)
             else:
                 self.pending.append(change)
@@ -320,7 +333,7 @@ class MemoryDisk:
             self.begin("create", path)
             if path in self.names:
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
-            self._record((path, "", Inode()))
+            self._record(Change(path, "", Inode()))
             self.end("create", path)
         return MemoryFile(self, path, FileMode())
 
@@ -350,14 +363,14 @@ class MemoryDisk:
     def rename(self, source: str, target: str) -> None:
         """See `Filesystem.rename`."""
         self.begin("rename", target)
-        self._record((target, source, self.find(source)))
+        self._record(Change(target, source, self.find(source)))
         self.end("rename", target)
 
     def unlink(self, path: str) -> None:
         """See `Filesystem.unlink`."""
         self.begin("unlink", path)
-        self.find(path)
-        self._record((path, "", None))
+        self.find(path)  # raises FileNotFoundError
+        self._record(Change(path, "", None))
         self.end("unlink", path)
 
     def mkdirs(self, path: str) -> None:
@@ -387,8 +400,8 @@ class MemoryDisk:
     def used(self) -> int:
         """Return the bytes of all files, also of removed ones that are still open."""
         handles = self.handles.copy()  # another thread may open or close a file
-        inodes = [*self.names.values(), *(handle.inode for handle in handles)]
-        return sum(len(inode.content) for inode in {id(inode): inode for inode in inodes}.values())
+        inodes = {*self.names.values(), *(handle.inode for handle in handles)}
+        return sum(len(inode.content) for inode in inodes)
 
     def read(self, path: str) -> bytes:
         """Return the content of a file."""
@@ -398,7 +411,8 @@ class MemoryDisk:
         """Give a file this durable content, and create it if necessary."""
         inode = self.names.setdefault(path, Inode())
         self.durable_names[path] = inode
-        inode.content, inode.durable = bytearray(content), bytearray(content)
+        inode.content = bytearray(content)
+        inode.durable = bytearray(content)
         inode.dirty.clear()
 
     def flip(self, path: str, offset: int, mask: int = 0x40) -> None:
@@ -414,11 +428,13 @@ class MemoryDisk:
         del self.durable_names[path]
 
     def _record(self, change: Change) -> None:
+        """Show a change of names to readers. It becomes durable with the next sync of its directory."""
         _change(self.names, change)
         self.pending.append(change)
 
 
 def _change(names: dict[str, Inode], change: Change) -> None:
+    """Apply a change to a table of names."""
     path, source, inode = change
     if source:
         names.pop(source, None)

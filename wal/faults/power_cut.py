@@ -50,21 +50,23 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
 
     The file had `old` bytes when it was last synced, and has `new` bytes now.
     """
-    mode = draws.below(8)
-    if mode == 0:
+    case = draws.below(8)
+    if case == 0:  # nothing survives
         return Remains(old, ())
-    if mode == 1:
+    if case == 1:  # everything survives
         return Remains(new, sectors)
-    if mode <= 4:  # a disk often writes in order, but not always, and a log must survive both
+    if case <= 4:  # the disk wrote in order, so a prefix survives
         kept = sectors[: draws.below(len(sectors) + 1)] if sectors else sectors
-    else:
+    else:  # the disk wrote in any order
         kept = [sector for sector in sectors if draws.bits() & 1]
-    return Remains(new if draws.bits() & 1 else old, kept)
+    size = new if draws.bits() & 1 else old
+    return Remains(size, kept)
 
 
 def ended_early(remains: Remains, old: int, draws: Stream) -> Remains:
-    """Draw whether a file that has grown from `old` bytes ends at a sector before its new length."""
-    ends = range(old // SECTOR_BYTES + 1, -(-remains.size // SECTOR_BYTES))
+    """In one of three draws, cut a file that has grown from `old` bytes at a sector boundary in its new part."""
+    sector_count = -(-remains.size // SECTOR_BYTES)  # rounded up
+    ends = range(old // SECTOR_BYTES + 1, sector_count)
     if not ends or draws.below(3):
         return remains
     end = draws.pick(ends)

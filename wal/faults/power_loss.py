@@ -15,9 +15,11 @@ names since the directory's. A new file has no name below yet; its content, once
 it. A rename moves the name only: content that is synced meanwhile reaches the file under its old
 one. `tear` is the other kind of cut: a drawn part of all that reaches the disk.
 
-**A cut strikes a disk at work.** In most moments everything is synced, and a cut that comes then proves
-nothing. So the caller that cuts the power sets `strike`: it is called in the middle of each write, and of each
-sync while all that the sync covers still lies here. No thread holds the lock while the disk syncs.
+"Below" is the real file system under the journal.
+
+**A power cut should hit a busy disk.** Most of the time everything is synced, and a cut then proves nothing.
+So the caller that cuts the power sets the callback `strike`. It is called after each write, and at the start of
+each sync, while the data is still only in the journal. No thread holds the lock while the disk syncs.
 
 A file opened with `FileMode.dsync` is synced after each write, whole; `FileMode.direct` goes through
 the journal like everything else, and below through the page cache. Blocks that are reserved are
@@ -175,7 +177,8 @@ class WriteBackFilesystem:
             if create:
                 if self.exists(path):
                     raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
-                inode = self._inodes[path] = Inode(path, None)
+                inode = Inode(path, None)
+                self._inodes[path] = inode
                 self._note(_Step("create", path, inode=inode))
             return self._handle(path, FileMode())
 
@@ -201,8 +204,9 @@ class WriteBackFilesystem:
     def listdir(self, path: str) -> list[str]:
         """See `Filesystem.listdir`."""
         with self._lock:
-            names = {n for n in self._below.listdir(path) if f"{path}/{n}" not in self._gone}
-            names |= {_name(each) for each in self._inodes if _directory(each) == path}
+            stored = self._below.listdir(path)
+            names = {name for name in stored if f"{path}/{name}" not in self._gone}
+            names |= {_name(file) for file in self._inodes if _directory(file) == path}
             return sorted(names)
 
     def rename(self, source: str, target: str) -> None:
@@ -213,7 +217,8 @@ class WriteBackFilesystem:
             old = self._inodes.get(target)
             del self._inodes[source]
             self._inodes[target] = inode
-            inode.path, inode.pending = target, True
+            inode.path = target
+            inode.pending = True
             self._gone.add(source)
             self._note(_Step("rename", target, source))
             if old is not None:
@@ -268,7 +273,7 @@ class WriteBackFilesystem:
                 self._spill()
 
     def _spill(self) -> None:
-        """Write early what does not fit into memory: names, then content, without a sync."""
+        """Empty journals that have grown too large: store the names, then the content without a sync."""
         self._weight = self.unsynced.size  # some of it may have been removed with its file
         if self._weight <= JOURNAL_BYTES_MAX:
             return
@@ -309,7 +314,7 @@ class WriteBackFilesystem:
     # ---- the end ---------------------------------------------------------------------------
 
     def write_back(self) -> None:
-        """Store everything that is unsynced, as a cache does in the end if the power stays on."""
+        """Store everything that is unsynced, as a page cache eventually does if the power stays on."""
         with self._lock:
             for directory in list(self._steps):
                 self.sync_dir(directory)
@@ -339,16 +344,20 @@ class WriteBackFilesystem:
         `wal.faults.power_cut` has the rules. The process must end directly after this call.
         """
         with self._lock:
-            names = names_kept = 0
+            names = 0
+            names_kept = 0
             for directory, steps in sorted(self._steps.items()):
                 kept = surviving_names(steps, Stream(seed, "names", _name(directory)))
-                names, names_kept = names + len(steps), names_kept + len(kept)
+                names += len(steps)
+                names_kept += len(kept)
                 for step in kept:
                     self._replay(step)
-            sectors = sectors_kept = 0
-            for inode in sorted(self._inodes.values(), key=lambda each: each.path):
-                found, written = tear_file(inode, Stream(seed, "content", _name(inode.path)))
-                sectors, sectors_kept = sectors + found, sectors_kept + written
+            sectors = 0
+            sectors_kept = 0
+            for inode in sorted(self._inodes.values(), key=lambda inode: inode.path):
+                unsynced, written = tear_file(inode, Stream(seed, "content", _name(inode.path)))
+                sectors += unsynced
+                sectors_kept += written
             return Torn(sectors_kept, sectors, names_kept, names)
 
     # ---- names -----------------------------------------------------------------------------
@@ -359,25 +368,30 @@ class WriteBackFilesystem:
         return WriteBackFile(self, inode, mode)
 
     def _find(self, path: str) -> Inode:
+        """Return the inode that a reader sees at a path. Open the file below if it has none yet."""
         inode = self._inodes.get(path)
         if inode is None:
             if path in self._gone:
                 raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
-            inode = self._inodes[path] = Inode(path, self._below.open(path))
+            inode = Inode(path, self._below.open(path))
+            self._inodes[path] = inode
         return inode
 
     def _forget(self, inode: Inode) -> None:
         """Close a file below if it is not open, and has no unsynced data or name."""
-        is_seen = self._inodes.get(inode.path) is inode
-        if inode.handles or (is_seen and (inode.journal or inode.pending)):
+        if inode.handles:
             return
-        if is_seen:
+        is_visible = self._inodes.get(inode.path) is inode  # else it was removed or replaced
+        if is_visible:
+            if inode.journal or inode.pending:
+                return
             del self._inodes[inode.path]
         if inode.below is not None:
             inode.below.close()
             inode.below = None
 
     def _note(self, step: _Step) -> None:
+        """Add a change of names to the journal of its directory."""
         self._steps.setdefault(_directory(step.path), []).append(step)
 
     def _name_below(self, directory: str) -> list[tuple[Inode, File]]:
@@ -385,18 +399,20 @@ class WriteBackFilesystem:
         steps = self._steps.get(directory, [])
         made: list[tuple[Inode, File]] = []
         while steps:
-            self._replay(steps[0])
+            self._replay(steps[0])  # if this fails, the step stays for the next sync
             inode = steps.pop(0).inode
             if inode is not None and inode.below is not None:
                 inode.handles += 1  # so that it stays open
                 made.append((inode, inode.below))
         self._gone = {path for path in self._gone if _directory(path) != directory}
-        for inode in [each for path, each in self._inodes.items() if _directory(path) == directory]:
-            inode.pending = False
-            self._forget(inode)
+        for path, inode in list(self._inodes.items()):
+            if _directory(path) == directory:
+                inode.pending = False
+                self._forget(inode)
         return made
 
     def _replay(self, step: _Step) -> None:
+        """Perform one change of names below. A new file also gets the content that was synced so far."""
         below = self._below
         if step.kind == "unlink":
             below.unlink(step.path)

@@ -48,23 +48,32 @@ class Quota:
 
     def __init__(self, left: int, writes: str) -> None:
         """With "all" for `writes`, an overwrite needs space too."""
-        self.left, self._writes = left, writes
+        self.left = left
+        self._writes = writes
 
     def fit(self, demand: Demand) -> int:
-        """Return how many bytes of the span have space. A part ends with a block."""
-        due = self._due(demand)
-        if due.needed <= self.left or (end := due.reach(self.left)) >= due.span.stop:
+        """Return how many bytes of a demand's span have space. A partial write ends at a block boundary."""
+        cost = self._cost_of(demand)
+        if cost.needed <= self.left:
             return len(demand.span)
-        return max(0, end - end % BLOCK - due.span.start)
+        end = cost.reach(self.left)
+        if end >= cost.span.stop:  # only the rest of the last block lacks space
+            return len(demand.span)
+        block_start = end - end % BLOCK
+        return max(0, block_start - cost.span.start)
 
     def charge(self, demand: Demand, stored: int) -> None:
-        """Take the space for the first bytes of the span."""
-        due = self._due(demand)
-        is_whole = stored == len(demand.span)
-        cost = due.needed if is_whole else overlap(list(due.holes), 0, due.span.start + stored)
-        self.left = max(0, self.left - cost) if stored else self.left
+        """Take the space for the first `stored` bytes of a demand's span."""
+        if not stored:
+            return
+        cost = self._cost_of(demand)
+        if stored == len(demand.span):
+            used = cost.needed
+        else:
+            used = overlap(list(cost.holes), 0, cost.span.start + stored)
+        self.left = max(0, self.left - used)
 
-    def _due(self, demand: Demand) -> Demand:
+    def _cost_of(self, demand: Demand) -> Demand:
         """Return a demand whose holes are all the parts that cost space."""
         if self._writes != "all":
             return demand
@@ -84,8 +93,13 @@ def overlap(parts: list[range], start: int, end: int) -> int:
 
 def missing_blocks(written: list[range], span: range) -> Iterator[range]:
     """Yield the blocks of a span that a file lacks. `written` has its blocks, in rising order."""
-    start, end = span.start - span.start % BLOCK, rounded(span.stop) if span else 0
-    for part in [*written, range(end, end)]:
+    if not span:
+        return
+    start = span.start - span.start % BLOCK
+    end = rounded(span.stop)
+    for part in written:
         if hole := range(start, min(end, part.start)):
             yield hole
         start = max(start, part.stop)
+    if start < end:
+        yield range(start, end)
