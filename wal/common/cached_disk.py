@@ -67,25 +67,33 @@ class CachedDisk:
         self._read: dict[Hashable, set[int]] = {}
 
     def change(self, now: int, disk: Disk) -> None:
-        """Become another disk, with a clean cache: a fast disk's backlog could occupy a slow one for hours."""
+        """Change the limits, and empty the cache: a fast disk's backlog could occupy a slow one for hours."""
         self._use_idle_time(now)
-        self.disk, self._dirty, self._dirty_pages, self._backlog = disk, {}, 0, {}
+        self.disk = disk
+        self._dirty = {}
+        self._dirty_pages = 0
+        self._backlog = {}
 
     def write(self, now: int, file: Hashable, offset: int, size: int) -> Work:
-        """Note a buffered write. There is work only if the backlog is too long."""
+        """Mark the pages of a buffered write as dirty. Return the work that the writer must wait for.
+
+        That is none, unless the backlog is too long. Then the writer waits for what it has just moved
+        to the backlog, and for a share of the excess.
+        """
         self._use_idle_time(now)
         pages = self._dirty.setdefault(file, set())
         self._dirty_pages -= len(pages)
         pages.update(_pages(offset, size))
         self._dirty_pages += len(pages)
-        own_ns = self.disk.busy_ns(self._dirty_pages * PAGE_BYTES)
-        if own_ns > max(DIRTY_NS_MAX, self.disk.busy_ns(1)) or self._dirty_pages > DIRTY_PAGES_MAX:
-            for each in list(self._dirty):
-                self.write_back(now, each)
-        else:
-            own_ns = 0
+        dirty_ns = self.disk.busy_ns(self._dirty_pages * PAGE_BYTES)
+        dirty_ns_max = max(DIRTY_NS_MAX, self.disk.busy_ns(1))  # at least one operation
+        moved_ns = 0
+        if dirty_ns > dirty_ns_max or self._dirty_pages > DIRTY_PAGES_MAX:
+            for dirty_file in list(self._dirty):
+                self.write_back(now, dirty_file)
+            moved_ns = dirty_ns
         excess_ns = sum(map(self._time_of, self._backlog.values())) - BACKLOG_NS_MAX
-        return self._take_backlog(min(excess_ns, own_ns + excess_ns // _EXCESS_SHARE))
+        return self._take_backlog(min(excess_ns, moved_ns + excess_ns // _EXCESS_SHARE))
 
     def write_back(self, now: int, file: Hashable, unseen_bytes: int = 0) -> None:
         """Add a file's dirty pages to the backlog, and bytes that were written without a call of `write`."""
@@ -99,9 +107,10 @@ class CachedDisk:
         """Return all that is unwritten of a file, or with None of all files. `Disk.sync_ns` follows that work."""
         self._use_idle_time(now)
         work = Work()
-        for each in [*self._dirty, *self._backlog] if file is None else [file]:
-            work.add(self._clean(each))
-            work.add(self._backlog.pop(each, Work()))
+        files = [*self._dirty, *self._backlog] if file is None else [file]
+        for synced_file in files:
+            work.add(self._clean(synced_file))
+            work.add(self._backlog.pop(synced_file, Work()))
         return work
 
     def read(self, file: Hashable, offset: int, size: int) -> Work:
@@ -128,12 +137,14 @@ class CachedDisk:
         return self.device.use(now)
 
     def _use_idle_time(self, now: int) -> None:
+        """Spend the time in which the device was idle since the last call on the backlog."""
         begin = max(self._idle_from, self.device.free_ns)
         self._idle_from = max(self._idle_from, now)
         if self._backlog and (work := self._take_backlog(now - begin)):
             self.device.occupy(begin, work.size, self._time_of(work))
 
     def _take_backlog(self, time_ns: int) -> Work:
+        """Remove and return the oldest part of the backlog that the disk can write in `time_ns`."""
         taken = Work()
         while self._backlog and time_ns > 0:
             file, work = next(iter(self._backlog.items()))
@@ -145,7 +156,7 @@ class CachedDisk:
         return taken
 
     def _take(self, work: Work, time_ns: int) -> Work:
-        """Split off what fits into a time."""
+        """Remove and return the part of `work` that the disk can do in `time_ns`."""
         share = time_ns / max(time_ns, self._time_of(work))
         part = Work(round(work.size * share), work.operations * share)
         work.size -= part.size
@@ -156,17 +167,24 @@ class CachedDisk:
         return self.disk.busy_ns(work.size, work.operations)
 
     def _clean(self, file: Hashable) -> Work:
+        """Mark a file's dirty pages as clean, and return the work of writing them."""
         pages = self._dirty.pop(file, ())
         self._dirty_pages -= len(pages)
         return _work_for(pages)
 
 
 def _pages(offset: int, size: int) -> range:
-    return range(offset // PAGE_BYTES, -(-(offset + size) // PAGE_BYTES) if size else 0)
+    """Return the numbers of the pages that a range of bytes touches."""
+    if not size:
+        return range(0)
+    last_byte = offset + size - 1
+    return range(offset // PAGE_BYTES, last_byte // PAGE_BYTES + 1)
 
 
 def _work_for(pages: Iterable[int]) -> Work:
+    """Return the work of reading or writing pages. Each run of adjacent pages is one request."""
     work = Work()
+    # Within a run, the difference between a page's number and its place in the order is constant.
     for _, run in groupby(page - place for place, page in enumerate(sorted(pages))):
         work.add(Work.of(PAGE_BYTES * len(list(run))))
     return work

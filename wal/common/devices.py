@@ -46,9 +46,9 @@ class Disk:
         """Return for how long a request occupies the disk. The stricter of its two limits decides."""
         if operations is None:
             operations = -(-size // OPERATION_BYTES)
-        return max(
-            transfer_ns(size, self.bytes_per_s), round(operations * transfer_ns(1, self.iops))
-        )
+        bytes_ns = transfer_ns(size, self.bytes_per_s)
+        operations_ns = round(operations * transfer_ns(1, self.iops))
+        return max(bytes_ns, operations_ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,5 +139,10 @@ class Device:
         moving_ns = self._moving_ns - max(0, self.free_ns - now)
         busy_ns = max(moving_ns, self._busy_ns - max(0, self._busy_until_ns - now))
         return DeviceUse(
-            self._bytes, busy_ns, self._waits, self._waited_ns, self._late_ns, busy_ns - moving_ns
+            bytes=self._bytes,
+            busy_ns=busy_ns,
+            waits=self._waits,
+            waited_ns=self._waited_ns,
+            late_ns=self._late_ns,
+            syncing_ns=busy_ns - moving_ns,
         )

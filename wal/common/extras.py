@@ -42,11 +42,14 @@ class Dependency(NamedTuple):
     """As for pip: "grpcio<2,>=1.66.2". raftdeck uses only these two operators."""
 
     def allows(self, version: str) -> bool:
-        """Compare the release numbers with the bounds. A suffix such as "rc1" is ignored."""
-        return all(
-            (_release(version) >= _release(bound)) == (operator == ">=")
-            for operator, bound in re.findall(r"(>=|<)([\d.]+)", self.requirement)
-        )
+        """Tell whether a version is within the requirement's bounds. A suffix such as "rc1" is ignored."""
+        release = _release(version)
+        for operator, bound in re.findall(r"(>=|<)([\d.]+)", self.requirement):
+            if operator == ">=" and release < _release(bound):
+                return False
+            if operator == "<" and release >= _release(bound):
+                return False
+        return True
 
 
 def require(extra: str, module: str | None = None, *, install: bool = True) -> None:
@@ -65,21 +68,22 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
             _install(extra, needed)
             versions = _versions(needed)
         invalidate_caches()
-    if wrong := [
-        f"{each.package} {version} is installed, but raftdeck needs {each.requirement}"
-        for each, version in versions.items()
-        if version is not None and not each.allows(version)
-    ]:
+    wrong = [
+        f"{dependency.package} {version} is installed, but raftdeck needs {dependency.requirement}"
+        for dependency, version in versions.items()
+        if version is not None and not dependency.allows(version)
+    ]
+    if wrong:
         error = ExtraError("; ".join([*wrong, install_hint(extra)]))
         error.is_missing = False
         raise error
-    for each, version in versions.items():
+    for dependency, version in versions.items():
         if version is None:
             command = _setup_command(needed) if _can_install(needed) else ()
-            raise ExtraError(f"{each.package} is missing; {install_hint(extra, command)}")
+            raise ExtraError(f"{dependency.package} is missing; {install_hint(extra, command)}")
     if module is not None and find_spec(module) is None:
-        for each, marker in _requirements():
-            if each.package == module and (limit := _reached_limit(marker)):
+        for dependency, marker in _requirements():
+            if dependency.package == module and (limit := _reached_limit(marker)):
                 raise ExtraError(
                     f"{module} is not available for Python {limit}; use an older Python"
                 )
@@ -111,16 +115,20 @@ def _requirements() -> list[tuple[Dependency, str]]:
         lines = [line.partition(";") for line in requires("raftdeck") or []]
     except PackageNotFoundError:
         return []
-    return [
-        (Dependency(re.split(r"[^\w.-]", text)[0], text.strip()), marker)
-        for text, _, marker in lines
-    ]
+    requirements = []
+    for text, _, marker in lines:
+        package = re.split(r"[^\w.-]", text)[0]
+        requirements.append((Dependency(package, text.strip()), marker))
+    return requirements
 
 
 def _reached_limit(marker: str) -> str | None:
     """Return the version in `python_version < "3.15"`, if this Python is too new for the marker."""
     limit = re.search(r"python_version *< *['\"](.+?)['\"]", marker)
-    return limit[1] if limit and list(sys.version_info[:2]) >= _release(limit[1])[:2] else None
+    if limit is None:
+        return None
+    is_too_new = list(sys.version_info[:2]) >= _release(limit[1])[:2]
+    return limit[1] if is_too_new else None
 
 
 def install_hint(extra: str, command: Sequence[str] = ()) -> str:
@@ -133,10 +141,12 @@ def install_hint(extra: str, command: Sequence[str] = ()) -> str:
     import shlex
 
     command = command or _tool_command(extra)
-    packages = [each.requirement for each in declared().get(extra, ())] or [f"{_CHECKOUT}[{extra}]"]
-    return (
-        f"install raftdeck's {_title(extra)}: {shlex.join(command or [*_installer(), *packages])}"
-    )
+    if not command:
+        packages = [dependency.requirement for dependency in declared().get(extra, ())]
+        if not packages:  # raftdeck runs from a checkout without being installed
+            packages = [f"{_CHECKOUT}[{extra}]"]
+        command = [*_installer(), *packages]
+    return f"install raftdeck's {_title(extra)}: {shlex.join(command)}"
 
 
 def _title(extra: str) -> str:
@@ -144,20 +154,23 @@ def _title(extra: str) -> str:
 
 
 def _release(version: str) -> list[int]:
-    numbers = [int(part) for part in re.split(r"[^\d.]", version)[0].split(".") if part]
+    """Return the release numbers of a version, padded for comparison: [1, 2, 0, 0] for "1.2rc1"."""
+    without_suffix = re.split(r"[^\d.]", version)[0]
+    numbers = [int(part) for part in without_suffix.split(".") if part]
     return numbers + [0] * (4 - len(numbers))
 
 
 def _needed(extra: str, module: str | None) -> Sequence[Dependency]:
+    """Return the packages that a caller needs: all of an extra, or of a collection only that of `module`."""
     dependencies = declared().get(extra, ())
     if module is None or extra not in _COLLECTIONS:
         return dependencies
     package = _PACKAGE_OF_MODULE.get(module, module.replace("_", "-"))
-    return [each for each in dependencies if each.package == package]
+    return [dependency for dependency in dependencies if dependency.package == package]
 
 
 def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
-    """None stands for a package that is missing, or whose installation has not ended."""
+    """Return the installed version of each package; None if it is missing, or still being installed."""
     from importlib.metadata import distributions
 
     try:
@@ -166,14 +179,14 @@ def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
     except OSError:
         pending = []
     versions: dict[Dependency, str | None] = dict.fromkeys(needed)
-    for each in needed:
-        if each.package in pending:
+    for dependency in needed:
+        if dependency.package in pending:
             continue
-        if first := next(iter(distributions(name=each.package)), None):
+        if first := next(iter(distributions(name=dependency.package)), None):
             # `Distribution.version` would parse the whole file, with the package's README.
             text = first.read_text("METADATA") or first.read_text("PKG-INFO") or ""
             if found := re.search(r"^Version: (\S+)", text, re.MULTILINE):
-                versions[each] = found[1]
+                versions[dependency] = found[1]
     return versions
 
 
@@ -186,18 +199,19 @@ def _can_install(needed: Sequence[Dependency]) -> bool:
             lock = file.read()
     except OSError:
         return False
-    return bool(needed) and all(f"\n{each.package}==" in lock for each in needed)
+    return bool(needed) and all(f"\n{dependency.package}==" in lock for dependency in needed)
 
 
 def _setup_command(needed: Sequence[Dependency]) -> list[str]:
     script = os.path.join(_CHECKOUT, "scripts", "setup")
-    return [script, *(each.package for each in needed)]
+    return [script, *(dependency.package for dependency in needed)]
 
 
 def _install(extra: str, needed: Sequence[Dependency]) -> None:
+    """Run `scripts/setup` to install packages from the lock. Raises `ExtraError` if that fails."""
     import subprocess
 
-    packages = ", ".join(each.package for each in needed)
+    packages = ", ".join(dependency.package for dependency in needed)
     sys.stderr.write(f"raftdeck: installing the {_title(extra)} into .venv: {packages}\n")
     sys.stderr.flush()
     done = subprocess.run(
@@ -229,9 +243,13 @@ def _requirement(extra: str) -> str:
     import json
     from importlib.metadata import distributions
 
-    extras = {x for x, needed in declared().items() if None not in _versions(needed).values()}
-    name = f"raftdeck[{','.join(sorted({*extras, extra} - {CORE}))}]".removesuffix("[]")
-    texts = (x.read_text("direct_url.json") for x in distributions(name="raftdeck"))
+    extras = {extra}
+    for other, needed in declared().items():
+        if None not in _versions(needed).values():
+            extras.add(other)
+    extras.discard(CORE)
+    name = f"raftdeck[{','.join(sorted(extras))}]" if extras else "raftdeck"
+    texts = (found.read_text("direct_url.json") for found in distributions(name="raftdeck"))
     origin = json.loads(next(texts, None) or "{}")
     if vcs := origin.get("vcs_info"):
         revision = f"@{vcs['requested_revision']}" if "requested_revision" in vcs else ""
@@ -240,6 +258,7 @@ def _requirement(extra: str) -> str:
 
 
 def _installer() -> list[str]:
+    """Return the start of a command that installs packages into this environment."""
     from importlib.util import find_spec
     from shutil import which
 

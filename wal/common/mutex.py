@@ -13,6 +13,7 @@ class Mutex(RLock):  # type: ignore[misc]  # CPython allows subclasses, and only
     """Not reentrant: a signal handler that enters it again gets a `RuntimeError`."""
 
     def __enter__(self) -> bool:  # type: ignore[override]  # `with` gives no arguments
+        """Acquire the lock. If a signal handler raises right after that, release it again."""
         is_owned = self._is_owned  # type: ignore[attr-defined]  # `threading.Condition` uses it too
         if is_owned():
             raise RuntimeError("this thread already holds the lock")

@@ -36,23 +36,23 @@ def quantile[Number: float](values: Iterable[Number], fraction: float) -> Number
 class QuantileWindow:
     """Exact quantiles of the last `size` values. Adding is cheap; each `quantile` sorts the values."""
 
-    __slots__ = ("_ring",)
+    __slots__ = ("_values",)
 
     def __init__(self, size: int = 512) -> None:
         assert size > 0
-        self._ring: deque[int] = deque(maxlen=size)
+        self._values: deque[int] = deque(maxlen=size)
 
     def __len__(self) -> int:
         """Return the number of values."""
-        return len(self._ring)
+        return len(self._values)
 
     def add(self, value: int) -> None:
         """Add a value. If the window is full, the oldest one is removed."""
-        self._ring.append(value)
+        self._values.append(value)
 
     def quantile(self, fraction: float) -> int:
         """Return the value at `fraction` (0 to 1) of the sorted values (nearest rank); 0 without values."""
-        return quantile(self._ring, fraction) or 0
+        return quantile(self._values, fraction) or 0
 
 
 class RecentTimes:
@@ -71,21 +71,28 @@ class RecentTimes:
 
     def add(self, elapsed_ns: int, now_ns: int, count: int = 1) -> None:
         """Add a duration `count` times."""
-        dropped = elapsed_ns.bit_length() - _BITS_KEPT
-        if dropped > 0:
-            elapsed_ns = elapsed_ns >> dropped << dropped
+        dropped_bits = elapsed_ns.bit_length() - _BITS_KEPT
+        if dropped_bits > 0:  # round down to a bucket of the histogram
+            elapsed_ns = (elapsed_ns >> dropped_bits) << dropped_bits
         slot = now_ns // _SLOT_NS
         if slot == self._slot:
             self._counts[elapsed_ns] = self._counts.get(elapsed_ns, 0) + count
             return
-        self._slot, self._counts = slot, {elapsed_ns: count}
+        self._slot = slot
+        self._counts = {elapsed_ns: count}
+        # Replace the table instead of changing it, because another thread may be iterating over it.
         kept = {old: counts for old, counts in self._slots.items() if slot - _SLOTS < old < slot}
         self._slots = kept | {slot: self._counts}
 
     def quantiles(self, *fractions: float) -> list[int]:
         """Return the quantiles (nearest rank) in ns; 0 without durations."""
-        pairs = sorted([pair for counts in self._slots.values() for pair in counts.copy().items()])
-        if not pairs:
+        buckets: list[tuple[int, int]] = []
+        for counts in self._slots.values():
+            buckets += counts.copy().items()  # another thread may be adding to it
+        if not buckets:
             return [0] * len(fractions)
-        ranks = list(accumulate([count for _, count in pairs]))
-        return [pairs[bisect_left(ranks, nearest_rank(ranks[-1], q))][0] for q in fractions]
+        buckets.sort()
+        durations, bucket_counts = zip(*buckets, strict=True)
+        last_ranks = list(accumulate(bucket_counts))
+        ranks = [nearest_rank(last_ranks[-1], fraction) for fraction in fractions]
+        return [durations[bisect_left(last_ranks, rank)] for rank in ranks]

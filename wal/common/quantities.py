@@ -38,6 +38,7 @@ class _Kind(NamedTuple):
 
 
 def _factors(*rows: tuple[str, int]) -> dict[str, int]:
+    """Return the factor of each spelling. A row has the spellings of one unit, separated by spaces."""
     return {word: factor for words, factor in rows for word in words.split()}
 
 
@@ -98,28 +99,48 @@ def read_quantity(text: str, unit: Unit) -> Fraction:
     """Return the exact value of a text in `unit`. ValueError shows how to write it."""
     base = unit.removesuffix("/s")
     kind = _KINDS[base]
-    rest = text.strip() if base == unit else text.strip().removesuffix("/s")
-    if base != unit and rest[-1:].isdigit():
-        note_thousands(text)
-    parts = _PART.findall(rest) if len(rest) <= TEXT_LENGTH_MAX else []
-    if parts and not _PART.sub("", rest):
-        if len(parts) == 1 and not parts[0][1]:
-            return Fraction(parts[0][0])
-        factors = [_factor(kind, word) for _, word in parts]
-        if all(factors) and (len(parts) == 1 or kind is _TIME):
-            total = sum(Fraction(n) * f for (n, _), f in zip(parts, factors, strict=True))
-            return Fraction(total, _factor(kind, base) or 1)
-    raise ValueError(
-        f"{reprlib.repr(text)} is not a valid {kind.name}; write it as {kind.examples}"
-    )
+    rest = text.strip()
+    if unit.endswith("/s"):
+        rest = rest.removesuffix("/s")
+        if rest[-1:].isdigit():
+            note_thousands(text)
+    value = _value_of(rest, kind, base)
+    if value is None:
+        raise ValueError(
+            f"{reprlib.repr(text)} is not a valid {kind.name}; write it as {kind.examples}"
+        )
+    return value
+
+
+def _value_of(text: str, kind: _Kind, base: str) -> Fraction | None:
+    """Return the value of a text such as "1m 30s" in the unit `base`; None if the text is not valid."""
+    if len(text) > TEXT_LENGTH_MAX:
+        return None
+    parts = _PART.findall(text)
+    if not parts or _PART.sub("", text):  # there is no number, or something besides the parts
+        return None
+    first_number, first_word = parts[0]
+    if len(parts) == 1 and not first_word:
+        return Fraction(first_number)
+    if len(parts) > 1 and kind is not _TIME:
+        return None
+    total = Fraction(0)
+    for number, word in parts:
+        factor = _factor(kind, word)
+        if not factor:
+            return None
+        total += Fraction(number) * factor
+    return total / (_factor(kind, base) or 1)
 
 
 def read_whole(text: str, unit: Unit) -> int:
     """Return the value of a text in `unit`. A fraction is a ValueError: nothing is rounded."""
     value = read_quantity(text, unit)
     if value.denominator != 1:
-        of = "" if unit.startswith("count") else f" number of {unit.replace('%', 'percent')}"
-        raise ValueError(f"{text!r} is not an integer{of.replace('of s', 'of seconds')}")
+        if unit.startswith("count"):
+            raise ValueError(f"{text!r} is not an integer")
+        unit_name = {"s": "seconds", "%": "percent"}.get(unit, unit)
+        raise ValueError(f"{text!r} is not an integer number of {unit_name}")
     if re.search(r"\.000", text):  # other digits with a unit are a fraction of it, as in 1.024kB
         note_thousands(text)
     return int(value)
@@ -127,7 +148,10 @@ def read_whole(text: str, unit: Unit) -> int:
 
 @lru_cache(maxsize=64)
 def note_thousands(text: str) -> None:
-    """Warn once if a point may separate thousands. It is a decimal point, because scripts print numbers so."""
+    """Warn once about a text such as "1.000", whose point may be meant to separate thousands.
+
+    The parser still reads a decimal point, because scripts print numbers in this form.
+    """
     if found := _THOUSANDS.fullmatch(text):
         import logging
 
@@ -135,7 +159,9 @@ def note_thousands(text: str) -> None:
         small = f"{whole}.{digits}".rstrip("0").rstrip(".")
         logging.getLogger(__name__).warning(
             "note: %r is read as %s; if you mean %s, leave out the point",
-            *(text, small + unit, whole + digits + unit),
+            text,
+            small + unit,
+            whole + digits + unit,
         )
 
 
@@ -143,16 +169,19 @@ def refuse_thousands(text: str) -> None:
     """Raise ValueError if a point may separate thousands. This is for a person who can type the number again."""
     if found := _THOUSANDS.fullmatch(text):
         whole, digits, unit = found.groups()
-        small = (
-            f"{whole}.{digits}0"
-            if digits[-1] != "0"
-            else f"{whole}.{digits}".rstrip("0").rstrip(".")
-        )
+        # Suggest the same decimal number with more or fewer than three digits after the point.
+        if digits.endswith("0"):
+            small = f"{whole}.{digits}".rstrip("0").rstrip(".")
+        else:
+            small = f"{whole}.{digits}0"
         raise ValueError(f"{text!r} is ambiguous; write {whole}{digits}{unit} or {small}{unit}")
 
 
 def _factor(kind: _Kind, word: str) -> int:
-    """Return 0 for a word that is no unit. Case matters in counts, where `m` is not a million."""
+    """Return the factor of a unit; 0 if the word is not a unit of this kind.
+
+    Case is ignored, except where it changes the meaning: `m` is not a million, and `Mb` is not `MB`.
+    """
     if kind is _TIME and word == "M":  # months to some people
         return 0
     if kind is _COUNT or _BITS.fullmatch(word):

@@ -80,6 +80,7 @@ class _Tally:
         self._digest = hashlib.sha256()
 
     def watch(self, items: Iterable[Sequence[Buffer]]) -> Iterator[Sequence[Buffer]]:
+        """Yield the entries unchanged, and count each. An entry is a sequence of pieces."""
         for pieces in items:
             size = sum(map(len, pieces))
             self._digest.update(size.to_bytes(8, "little"))
@@ -161,7 +162,8 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
             return _as_records(snapshot, directory, found)
         return _as_entries(snapshot, directory, found.groups[group or 0])
 
-    partial, tally = _partial(fs, target), _Tally()
+    partial = _partial(fs, target)
+    tally = _Tally()
     writer = CwalWriter(fs, [partial], CwalOptions(0, empties="entries"))
     try:
         _write(writer, tally.watch(items()))
@@ -175,6 +177,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
 
 
 def _write(writer: CwalWriter, items: Iterable[Sequence[Buffer]]) -> None:
+    """Append entries, each given as its pieces, in writes of about `GATHERED_BYTES`."""
     part: list[Buffer] = []
     size = 0
     for pieces in items:
@@ -183,13 +186,15 @@ def _write(writer: CwalWriter, items: Iterable[Sequence[Buffer]]) -> None:
         size += entry_size(len(data))
         if size >= GATHERED_BYTES:
             writer.append_all(part)
-            part, size = [], 0
+            part = []
+            size = 0
     writer.append_all(part)
 
 
 def _check_copy(fs: Filesystem, path: str, meant: _Tally) -> None:
     """Read a file back. CwalError unless it has the expected content."""
-    stop, back = CwalStop(), _Tally()
+    stop = CwalStop()
+    back = _Tally()
     for _ in back.watch((entry.data,) for entry in read_file(fs, path, stop)):
         pass
     if stop.reason or back.sha256 != meant.sha256:
@@ -216,7 +221,8 @@ def from_cwal(
     """
     paths, target = as_paths(paths), as_path("target", target)
     _check_free(fs, target)
-    stop, tally = CwalStop(), _Tally()
+    stop = CwalStop()
+    tally = _Tally()
     with _Source(fs, paths) as source:
         first = next(source.entries(CwalStop()), None)
     identity = None if first is None else _identity_in(first.data)
@@ -226,15 +232,16 @@ def from_cwal(
     partial = _partial(fs, target)
     with _Source(fs, paths) as source:
         items = tally.watch((entry.data,) for entry in source.entries(stop))
-        datas = (pieces[0] for pieces in items)
+        entries = (pieces[0] for pieces in items)
         if identity is None:
-            write_log(fs, partial, FOREIGN_OWNER, _batches(datas))
+            write_log(fs, partial, FOREIGN_OWNER, _batches(entries))
         else:
             try:
-                write_log(fs, partial, identity, _records(datas, salvage=salvage))
+                write_log(fs, partial, identity, _records(entries, salvage=salvage))
             except ValueError as error:
                 raise CwalError(f"{paths[0]}: its records do not form a log: {error}") from None
         damaged = source.copies_damaged
+    # A salvaged file may lack its last records, which every log has. Then the digests must differ.
     if not (salvage and shape == "records"):
         _check_log(fs, partial, shape, tally)
     fs.rename(partial, target)
@@ -263,10 +270,13 @@ class _Source:
         return 0 if self._mirror is None else self._mirror.damaged
 
     def entries(self, stop: CwalStop) -> Iterator[CwalEntry]:
+        """Yield the entries. At the end, raise CwalError if the copies hold different logs."""
         mirror = self._mirror
-        found = mirror.entries(stop) if mirror else read_file(self._fs, self._paths[0], stop)
-        yield from found
-        if mirror is not None and mirror.differing:
+        if mirror is None:
+            yield from read_file(self._fs, self._paths[0], stop)
+            return
+        yield from mirror.entries(stop)
+        if mirror.differing:
             first = mirror.differing[0]
             raise CwalError(
                 f"{first.path}: the entry at byte {first.offset} differs from the entry in the"
@@ -313,17 +323,17 @@ def _record_in(data: Buffer) -> Record:
     return Record(bytes(view[:HEADER_BYTES]), bytes(body))
 
 
-def _records(datas: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
+def _records(entries: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
     """Yield the records between identity and end; CwalError if the end is missing."""
-    next(datas, None)
-    for data in datas:
+    next(entries, None)  # the identity
+    for data in entries:
         try:
             record = _record_in(data)
         except FrameError as error:
             raise CwalError(f"this entry is not a log record ({error})") from None
         kind = RecordHeader.unpack(record.header).kind
         if kind is Kind.SEAL:
-            if next(datas, None) is not None:
+            if next(entries, None) is not None:
                 raise CwalError("there are entries after the end of the log")
             return
         yield record
@@ -334,24 +344,31 @@ def _records(datas: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
         )
 
 
-def _batches(datas: Iterator[Buffer]) -> Iterator[Record]:
+def _batches(entries: Iterator[Buffer]) -> Iterator[Record]:
     """Yield a foreign file's entries as batches of group 0, after a note about their origin."""
-    yield hard_state_record(0, 1, 0, FOREIGN)
+    group = 0
+    term = 1
+    yield hard_state_record(group, term, 0, FOREIGN)
     part: list[Buffer] = []
-    size, base = 0, 1
-    for data in datas:
-        if part and (size + len(data) > BATCH_BYTES or len(part) == BATCH_ENTRIES_MAX):
-            yield batch_record(0, 1, base, part)
-            part, size, base = [], 0, base + len(part)
+    size = 0
+    base_index = 1
+    for data in entries:
+        is_full = size + len(data) > BATCH_BYTES or len(part) == BATCH_ENTRIES_MAX
+        if part and is_full:
+            yield batch_record(group, term, base_index, part)
+            base_index += len(part)
+            part = []
+            size = 0
         part.append(bytes(data))
         size += len(data)
     if part:
-        yield batch_record(0, 1, base, part)
+        yield batch_record(group, term, base_index, part)
 
 
 def _check_log(fs: Filesystem, directory: str, shape: LogContent, meant: _Tally) -> None:
     """Read a log back. CwalError unless it has the expected entries."""
-    found, back = recovered(fs, directory), _Tally()
+    found = recovered(fs, directory)
+    back = _Tally()
     items: Iterator[Any] = (
         _as_records(fs, directory, found)
         if shape == "records"

@@ -123,20 +123,25 @@ def read_entries(
     memory.
     """
     size = file.size()
-    offset, base, chunk = start, 0, memoryview(b"")
+    offset = start
+    chunk = memoryview(b"")
+    chunk_offset = 0
     while offset < size:
-        wanted = min(OVERHEAD_BYTES, size - offset)
-        if offset + wanted > base + len(chunk):
-            chunk, base = memoryview(file.pread(CHUNK_BYTES, offset)), offset
-        if len(chunk) - (offset - base) >= _LENGTH.size:
-            (length,) = _LENGTH.unpack_from(chunk, offset - base)
-            whole = entry_size(length)
-            if whole <= size - offset and offset - base + whole > len(chunk):
-                chunk, base = memoryview(file.pread(max(CHUNK_BYTES, whole), offset)), offset
+        if min(offset + OVERHEAD_BYTES, size) > chunk_offset + len(chunk):
+            chunk = memoryview(file.pread(CHUNK_BYTES, offset))
+            chunk_offset = offset
+        buffered = chunk_offset + len(chunk) - offset
+        if buffered >= _LENGTH.size:
+            (length,) = _LENGTH.unpack_from(chunk, offset - chunk_offset)
+            needed = entry_size(length)
+            fits_file = offset + needed <= size  # a damaged length must not cause a huge read
+            if fits_file and needed > buffered:
+                chunk = memoryview(file.pread(max(CHUNK_BYTES, needed), offset))
+                chunk_offset = offset
             if length == 0 and _is_blank(file, offset, size):
                 _end(stop, offset, size, BLANK)
                 return
-        found = entry_at(chunk, offset - base)
+        found = entry_at(chunk, offset - chunk_offset)
         if not found and empties == "damage":
             found = "unexpected empty entry: the file has a hole, or a length is damaged"
         if isinstance(found, str):
@@ -149,15 +154,21 @@ def read_entries(
 
 
 def _end(stop: CwalStop, offset: int, size: int, reason: str) -> None:
-    stop.offset, stop.reason, stop.rest, stop.resumes = offset, reason, max(0, size - offset), None
+    """Record in `stop` that the reading of a file of `size` bytes has ended at `offset`."""
+    stop.offset = offset
+    stop.reason = reason
+    stop.rest = max(0, size - offset)
+    stop.resumes = None
 
 
 def _is_blank(file: ReadFile, offset: int, size: int) -> bool:
     """Tell whether a file has only zeros from `offset` on. Usually one read is enough."""
     while offset < size:
         piece = bytes(file.pread(min(CHUNK_BYTES, size - offset), offset))
-        if not piece or piece.count(0) != len(piece):
-            return not piece
+        if not piece:
+            return True  # the file has become shorter
+        if piece.count(0) != len(piece):
+            return False
         offset += len(piece)
     return True
 
@@ -167,7 +178,8 @@ def _next_valid(file: ReadFile, offset: int, size: int) -> int | None:
     head = file.pread(_LENGTH.size, offset)
     if len(head) < _LENGTH.size:
         return None
-    following = offset + entry_size(_LENGTH.unpack(head)[0])
+    (damaged_length,) = _LENGTH.unpack(head)
+    following = offset + entry_size(damaged_length)
     if following + OVERHEAD_BYTES > size:
         return None
     (length,) = _LENGTH.unpack(file.pread(_LENGTH.size, following))

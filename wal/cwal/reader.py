@@ -14,6 +14,7 @@ empty entry is damage.
 from __future__ import annotations
 
 import mmap
+import os
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
@@ -33,7 +34,7 @@ from wal.cwal.format import (
 from wal.filesystem import Buffer, ReadFile, ReadFilesystem
 
 DAMAGES_MAX: Final = 1_000
-"""A mirror reader describes so many damages one by one. After that it only counts."""
+"""A mirror reader describes at most this many damaged entries. After that it only counts them."""
 
 
 def read_file(fs: ReadFilesystem, path: str, stop: CwalStop) -> Generator[CwalEntry]:
@@ -48,7 +49,7 @@ class MappedReader:
     def __init__(self, path: str) -> None:
         """Map a file. Raises OSError."""
         with open(path, "rb") as file:
-            empty = file.seek(0, 2) == 0
+            empty = file.seek(0, os.SEEK_END) == 0  # an empty file cannot be mapped
             self._map = None if empty else mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         self._view = memoryview(b"" if self._map is None else self._map)
 
@@ -125,13 +126,14 @@ class MirrorReader:
         with ExitStack() as undo:
             for path in as_paths(paths):
                 try:
-                    self._files[path] = file = fs.open_read(path)
+                    file = fs.open_read(path)
                 except OSError as error:
                     self._note(path, 0, error.strerror or "cannot be opened")
                 else:
+                    self._files[path] = file
                     undo.callback(file.close)
             if not self._files:
-                reasons = "; ".join(f"{each.path}: {each.reason}" for each in self.damages)
+                reasons = "; ".join(f"{damage.path}: {damage.reason}" for damage in self.damages)
                 raise CwalError(f"no copy can be read: {reasons}")
             self._close = undo.pop_all()
 
@@ -153,28 +155,28 @@ class MirrorReader:
         offset = 0
         while True:
             found = {path: cursor.at(offset) for path, cursor in cursors.items()}
-            whole = [data for data in found.values() if not isinstance(data, str)]
-            if not whole:
+            valid = [data for data in found.values() if not isinstance(data, str)]
+            if not valid:
                 break
-            best = max(whole, key=len)
+            best = max(valid, key=len)
             for path, data in found.items():
-                if isinstance(data, str):
-                    self._note(path, offset, data)
-                elif len(data) < len(best) and best[: len(data)] == data:
-                    self._note(
-                        path,
-                        offset,
-                        "the entry is shorter than in another copy: its length is damaged",
-                    )
-                elif not self.differing and data != best:
-                    self.differing.append(
-                        CopyDamage(path, offset, "the entry differs between the copies")
-                    )
+                self._compare(path, offset, data, best)
             yield CwalEntry(offset, best)
             offset += entry_size(len(best))
+        # This read finds no entry. It only fills in `stop`.
         longest = max(self._files.values(), key=lambda file: file.size())
         for _ in read_entries(longest, stop, start=offset, empties="damage"):
             raise AssertionError("an entry that a cursor did not see")
+
+    def _compare(self, path: str, offset: int, found: Buffer | str, best: Buffer) -> None:
+        """Note how one copy differs from the `best` entry. `found` is its data, or what is wrong there."""
+        if isinstance(found, str):
+            self._note(path, offset, found)
+        elif len(found) < len(best) and best[: len(found)] == found:
+            reason = "the entry is shorter than in another copy: its length is damaged"
+            self._note(path, offset, reason)
+        elif not self.differing and found != best:
+            self.differing.append(CopyDamage(path, offset, "the entry differs between the copies"))
 
     def _note(self, path: str, offset: int, reason: str) -> None:
         self.damaged += 1
@@ -193,7 +195,7 @@ class _Cursor:
 
     def at(self, offset: int) -> Buffer | str:
         """Return the data of the entry at `offset`, or what is wrong there."""
-        if self._entries is None or self._next != offset:
+        if self._entries is None or self._next != offset:  # start again after damage in this copy
             self._stop = CwalStop()
             self._entries = read_entries(self._file, self._stop, start=offset, empties="damage")
         entry = next(self._entries, None)

@@ -128,12 +128,13 @@ class CwalWriter:
             raise CwalError(
                 "cannot write an empty entry: its twelve zero bytes would look like a hole in the file"
             )
-        first, at = self.offset, 0
-        while at < len(batch):
-            part = batch[at : at + self._room()]
+        first_offset = self.offset
+        written = 0
+        while written < len(batch):
+            part = batch[written : written + self._room()]
             self._write(part)
-            at += len(part)
-        return first
+            written += len(part)
+        return first_offset
 
     @property
     def overwrite_every(self) -> int:
@@ -162,7 +163,8 @@ class CwalWriter:
 
     def _room(self) -> int:
         """Return how many entries may be written before the next sync or return to the start."""
-        room, options = ENTRIES_PER_WRITE_MAX, self._options
+        room = ENTRIES_PER_WRITE_MAX
+        options = self._options
         if options.overwrite_every:
             room = min(room, options.overwrite_every - self.entries % options.overwrite_every)
         if options.sync_every:
@@ -172,7 +174,8 @@ class CwalWriter:
     def _write(self, part: Sequence[Buffer]) -> None:
         """Write a part that `_room` allows, with one write per copy, and sync if it is due."""
         pieces = [piece for data in part for piece in encode_entry(data)]
-        offset, size = self.offset, sum(map(len, pieces))
+        offset = self.offset
+        size = sum(map(len, pieces))
         self._on_every_copy(lambda file: file.pwritev(pieces, offset))
         self.offset += size
         self.bytes_written += size
@@ -185,9 +188,9 @@ class CwalWriter:
             self.sync()
 
     def _on_every_copy(self, action: Callable[[File], None]) -> None:
-        """Call something for every copy.
+        """Apply a write or a sync to every copy that still works. A copy that fails is closed.
 
-        A copy that fails is no longer written. A full disk changes nothing.
+        A full disk raises DiskFullError and keeps all copies. Raises PoisonedLogError when no copy is left.
         """
         if not self._files:
             raise PoisonedLogError(f"all copies have failed: {self._reasons()}")
@@ -206,7 +209,7 @@ class CwalWriter:
             )
 
     def _reasons(self) -> str:
-        return "; ".join(f"{each.path}: {each.reason}" for each in self.lost)
+        return "; ".join(f"{copy.path}: {copy.reason}" for copy in self.lost)
 
     def _clean_ends(self) -> None:
         """Find the end, complete every copy from the others, and cut off what follows."""
@@ -227,19 +230,19 @@ class CwalWriter:
                 " several entries was torn; the file was not changed"
             )
         if mirror.damaged:
-            self._mend()
+            self._repair_copies()
         self.cut_bytes = stop.rest
         for file in self._files.values():
             if file.size() != self.offset or mirror.damaged:
                 file.truncate(self.offset)
                 file.sync()
 
-    def _mend(self) -> None:
-        """Write what a copy lacks, from another one."""
+    def _repair_copies(self) -> None:
+        """Write each entry into the copies in which it is damaged or missing."""
         with MirrorReader(self._fs, list(self._files)) as mirror:
             for entry in mirror.entries(CwalStop()):
-                for each in mirror.damages:
-                    self._files[each.path].pwritev(encode_entry(entry.data), entry.offset)
+                for damage in mirror.damages:  # only those of this entry, because of `clear`
+                    self._files[damage.path].pwritev(encode_entry(entry.data), entry.offset)
                 mirror.damages.clear()
 
     def _close_files(self) -> None:
@@ -286,7 +289,8 @@ class CwalHandle:
 
     def complete(self, offset: int, error: Exception | None = None) -> None:
         """Complete it, and wake the waiting thread. Called on the writer's thread."""
-        self.offset, self.error = offset, error
+        self.offset = offset
+        self.error = error
         self._done.set()
 
 
@@ -354,20 +358,22 @@ class AsyncCwalWriter:
         return not self._queued_bytes or self._failure is not None
 
     def _run(self) -> None:
+        """Write the queued entries in groups, until the writer is closed and the queue is empty."""
         while True:
             with self._changed:
                 while not self._queue and not self._closing:
                     self._changed.wait()
-                taken = [
-                    self._queue.popleft()
-                    for _ in range(min(len(self._queue), ENTRIES_PER_WRITE_MAX))
-                ]
+                count = min(len(self._queue), ENTRIES_PER_WRITE_MAX)
+                taken = [self._queue.popleft() for _ in range(count)]
             if not taken:
                 return
             self._perform(taken)
 
     def _perform(self, taken: Sequence[tuple[CwalHandle, Buffer]]) -> None:
-        """Write and sync some entries. After an error, these and all later ones fail."""
+        """Write and sync entries, and complete their handles.
+
+        A full disk fails only these entries. Any other error also fails all later ones.
+        """
         offsets = self._offsets(taken)
         failure: Exception | None = None
         try:
@@ -388,12 +394,15 @@ class AsyncCwalWriter:
             handle.complete(-1, failure)
 
     def _offsets(self, taken: Sequence[tuple[CwalHandle, Buffer]]) -> list[int]:
-        """Return the future offsets of the entries."""
-        offsets, offset = [], self._writer.offset
-        entries, every = self._writer.entries, self._writer.overwrite_every
+        """Return the offsets at which the writer will store the entries."""
+        offsets = []
+        offset = self._writer.offset
+        entry_count = self._writer.entries
+        overwrite_every = self._writer.overwrite_every
         for _, data in taken:
             offsets.append(offset)
-            entries, offset = entries + 1, offset + entry_size(len(data))
-            if every and entries % every == 0:
+            entry_count += 1
+            offset += entry_size(len(data))
+            if overwrite_every and entry_count % overwrite_every == 0:
                 offset = 0
         return offsets

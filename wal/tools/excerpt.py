@@ -84,7 +84,11 @@ def rest_of_batch(batch: Record, index: int) -> Record:
 
 
 def _batch(fs: ReadFilesystem, directory: str, group: int, ref: BatchRef) -> Record:
-    """Read a batch. `wal.tools.plain` also refers to the rest of a batch, and to lost records."""
+    """Return the record of the batch that `ref` describes.
+
+    `wal.tools.plain` makes two special references: one without a position stands for lost records,
+    and one with a later base index for the untrimmed rest of a batch.
+    """
     if not ref.position:
         return record_of(RecordHeader(Kind.BATCH, group, ref.count, ref.term, ref.base_index))
     try:
@@ -105,7 +109,8 @@ def write_log(
     Raises what `Log.open` and `Log.append` raise; OSError if the disk does not take everything.
     """
     log, found = Log.open(fs, directory, identity, options or OpenOptions(make_driver=InlineDriver))
-    count = size = 0
+    count = 0
+    size = 0
     part: list[Record] = []
     try:
         if found.frames:
@@ -115,7 +120,9 @@ def write_log(
             size += len(record.body)
             if size >= APPEND_BYTES or len(part) == APPEND_RECORDS_MAX:
                 _append(log, part)
-                count, size, part = count + len(part), 0, []
+                count += len(part)
+                size = 0
+                part = []
         if part:
             _append(log, part)
             count += len(part)
@@ -127,6 +134,7 @@ def write_log(
 
 
 def _append(log: Log, part: Sequence[Record]) -> None:
+    """Append records and wait until they are durable. On a full disk, raise OSError instead of waiting."""
     handle = log.append(part)
     if log.disk_full:
         raise OSError(errno.ENOSPC, "no space for the log", log.directory)
@@ -142,6 +150,6 @@ def state_of(found: Recovered) -> State:
     for number, log in sorted(found.groups.items()):
         batches = tuple((ref.term, ref.base_index, ref.count, ref.size) for ref in log.batches)
         facts = (log.term, log.vote, log.config, log.released_index, log.released_term, batches)
-        if facts != (0, 0, b"", 0, 0, ()):
+        if any(facts):
             state[number] = facts
     return state

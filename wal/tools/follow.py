@@ -26,14 +26,15 @@ def newest(
     """
     snapshot = fs if isinstance(fs, Snapshot) else Snapshot(fs, directory)
     numbers = segment_numbers(snapshot, directory)
-    back = 1
+    # Frames can be read only forwards. So read the last 1, 2, 4, … segments, until there are enough.
+    segment_count = 1
     while numbers:
-        first = numbers[-min(back, len(numbers))]
+        first = numbers[-min(segment_count, len(numbers))]
         wanted = filter(is_wanted, walk(snapshot, directory, position_at(first, 0)))
         sights = deque((sight._replace(frame=None) for sight in wanted), maxlen=count)
-        if len(sights) == count or back >= len(numbers):
+        if len(sights) == count or segment_count >= len(numbers):
             return list(sights)
-        back *= 2
+        segment_count *= 2
     return []
 
 
@@ -63,7 +64,8 @@ class Follower:
             if not numbers:
                 return
             if self._number < numbers[0]:
-                self.gaps += self._number > 0
+                if self._number > 0:  # else the reading has not begun
+                    self.gaps += 1
                 self._enter(numbers[0])
             yield from self._segment()
             if not self._begun(self._number + 1):
@@ -72,9 +74,13 @@ class Follower:
             self._enter(self._number + 1)
 
     def _enter(self, number: int) -> None:
-        self._number, self._offset, self._uid = number, 0, None
+        """Continue at the start of a segment."""
+        self._number = number
+        self._offset = 0
+        self._uid = None
 
     def _segment(self) -> Iterator[Sight]:
+        """Yield the frames of the current segment that were not returned yet."""
         path = f"{self._directory}/{segment_name(self._number)}"
         try:
             file = self._fs.open_read(path)
@@ -85,7 +91,8 @@ class Follower:
                 return
             frames = read_frames(file, self._number, Stop(), start=self._offset, uid=self._uid)
             for frame in frames:
-                self._offset, self._uid = offset_of_position(frame.position), frame.uid
+                self._offset = offset_of_position(frame.position)
+                self._uid = frame.uid
                 if frame.position > self._seen:
                     self._seen = frame.position
                     yield Sight.of(frame)

@@ -42,6 +42,7 @@ def is_plain(fs: ReadFilesystem, directory: str) -> bool:
 
 
 def _names_default_owner(fs: ReadFilesystem, directory: str) -> bool:
+    """Tell whether any segment has the default owner of `open_wal`. It checks no CRC, so it works on damaged frames too."""
     for number in segment_numbers(fs, directory):
         path = f"{directory}/{segment_name(number)}"
         with suppress(FileNotFoundError), closing(fs.open_read(path)) as file:  # released meanwhile
@@ -70,18 +71,19 @@ def live_group(
         for base in range(start, stop, _COUNT_MAX):
             group.place(BatchRef(TERM, base, min(stop - base, _COUNT_MAX), 0, 0))
 
-    following = trimmed + 1
+    next_index = trimmed + 1
     for ref in batches:
-        if ref.last_index < following or not ref.size:
-            continue
-        mark_lost(following, ref.base_index)
-        if ref.base_index < following:
-            size = len(rest_of_batch(record_at(fs, directory, ref.position), following).body)
-            group.place(BatchRef(TERM, following, ref.last_index - trimmed, size, ref.position))
+        if ref.last_index < next_index or not ref.size:
+            continue  # trimmed, or lost in an earlier repair
+        mark_lost(next_index, ref.base_index)
+        if ref.base_index < next_index:  # the trim cuts through this batch
+            rest = rest_of_batch(record_at(fs, directory, ref.position), next_index)
+            count = ref.last_index - trimmed
+            group.place(BatchRef(TERM, next_index, count, len(rest.body), ref.position))
         else:
             group.place(ref)
-        following = ref.last_index + 1
-    mark_lost(following, last + 1)
+        next_index = ref.last_index + 1
+    mark_lost(next_index, last + 1)
     return group
 
 
@@ -95,6 +97,7 @@ class Remains:
     last: int | None = None
     """No higher index was given out. None if nothing tells it."""
     is_trim_in_doubt: bool = False
+    """Whether the damage may hide a later trim than `trimmed`."""
     frames_kept: int = 0
     frames_damaged: int = 0
 
@@ -105,10 +108,11 @@ def read_remains(fs: ReadFilesystem, directory: str) -> Remains:
 
 
 class _Salvage:
-    """One pass over the frames."""
+    """Collects the `Remains` of a log in one pass over its frames."""
 
     def __init__(self, fs: ReadFilesystem, directory: str) -> None:
-        self._fs, self._directory = fs, directory
+        self._fs = fs
+        self._directory = directory
         self._found = Remains()
         self._known_end = 0
         """Up to here, the bookmark tells both indexes."""
@@ -116,48 +120,68 @@ class _Salvage:
         """Unreadable bytes behind the newest frame that tells the last index."""
 
     def run(self) -> Remains:
-        fs, directory, found = self._fs, self._directory, self._found
-        is_bookmark_damaged, sealed_end = False, 0
+        """Read the bookmark and all frames, and return what they say."""
+        found = self._found
+        is_bookmark_damaged = False
         try:
-            self._take_bookmark(read_bookmark(fs, directory))
+            self._take_bookmark(read_bookmark(self._fs, self._directory))
         except CorruptLogError:
             is_bookmark_damaged = True
-        with suppress(CorruptLogError):  # then it proves nothing
-            sealed_end = read_sealed(fs, directory) or 0
-        end, sequence = position_at(min(segment_numbers(fs, directory), default=1), 0), None
-        for sight in walk(fs, directory):
-            found.frames_damaged += sight.damage is not None
-            if sight.size is None or sight.sequence is None:
-                continue
-            if sight.sequence != sequence:
-                self._take_gap(end, sight.position)
-            self._take_frame(sight, is_first=sequence is None)
-            end, sequence = sight.position + sight.size, sight.sequence + 1
+        sealed_end = 0
+        with suppress(CorruptLogError):  # a damaged seal proves nothing
+            sealed_end = read_sealed(self._fs, self._directory) or 0
+        end = self._take_frames()
         self._take_gap(end, sealed_end - FRAME_BYTES_MIN)  # the last frame is a SEAL
         if found.last is not None:
-            found.last = max(found.last + self._unknown_bytes // _RECORD_BYTES_MIN, found.trimmed)
-        found.is_trim_in_doubt |= is_bookmark_damaged
-        if not found.owners and _names_default_owner(fs, directory):
+            # Skip every index that the unreadable end may hold, so that none is given out twice.
+            hidden_records_max = self._unknown_bytes // _RECORD_BYTES_MIN
+            found.last = max(found.last + hidden_records_max, found.trimmed)
+        if is_bookmark_damaged:
+            found.is_trim_in_doubt = True
+        if not found.owners and _names_default_owner(self._fs, self._directory):
             found.owners.add(OWNER)
         return found
+
+    def _take_frames(self) -> int:
+        """Take each frame that has a readable header, and the gaps between them. Return where the last one ends."""
+        first_segment = min(segment_numbers(self._fs, self._directory), default=1)
+        end = position_at(first_segment, 0)
+        expected_sequence = None
+        for sight in walk(self._fs, self._directory):
+            if sight.damage is not None:
+                self._found.frames_damaged += 1
+            if sight.size is None or sight.sequence is None:
+                continue
+            if sight.sequence != expected_sequence:
+                self._take_gap(end, sight.position)
+            self._take_frame(sight, is_first=expected_sequence is None)
+            end = sight.position + sight.size
+            expected_sequence = sight.sequence + 1
+        return end
 
     def _take_bookmark(self, bookmark: Bookmark | None) -> None:
         if bookmark is not None:
             self._found.owners.add(bookmark.owner)
-            self._found.trimmed, self._found.last = bookmark.trimmed_index, bookmark.last_index
+            self._found.trimmed = bookmark.trimmed_index
+            self._found.last = bookmark.last_index
             self._known_end = bookmark.end
 
     def _take_gap(self, start: int, stop: int) -> None:
-        if (size := stop - max(start, self._known_end)) > 0:
+        """Note unreadable bytes. Those after the bookmark's position may have held records or a trim."""
+        size = stop - max(start, self._known_end)
+        if size > 0:
             self._unknown_bytes += size
             self._found.is_trim_in_doubt = True
 
     def _take_frame(self, sight: Sight, *, is_first: bool) -> None:
-        found, header = self._found, sight.header
+        """Update the indexes and the batches from one frame. Its body may be damaged."""
+        found = self._found
+        header = sight.header
         assert header is not None
         if header.kind in (Kind.SEAL, Kind.OPEN):
             return
-        found.frames_kept += sight.damage is None
+        if sight.damage is None:
+            found.frames_kept += 1
         if header.kind is Kind.BATCH:
             ref = BatchRef(
                 TERM, header.base_index, header.count, header.payload_len, sight.position
@@ -169,14 +193,18 @@ class _Salvage:
             found.trimmed = max(found.trimmed, header.base_index)
             found.last = max(found.last or 0, header.base_index)
         elif sight.damage is not None:
-            is_news = is_first or header.kind is Kind.HARD_STATE  # later checkpoints only repeat
-            found.is_trim_in_doubt |= is_news and sight.position >= self._known_end
+            # A checkpoint after the first one only repeats the trims of earlier frames.
+            may_hold_new_trim = is_first or header.kind is Kind.HARD_STATE
+            if may_hold_new_trim and sight.position >= self._known_end:
+                found.is_trim_in_doubt = True
         elif header.kind is Kind.HARD_STATE:
             body = record_at(self._fs, self._directory, sight.position).body
-            self._take_trim(GroupLog(config=body_of_hard_state(body)[1]))
+            _, configuration = body_of_hard_state(body)
+            self._take_trim(GroupLog(config=configuration))
         elif header.kind is Kind.CHECKPOINT:
             body = record_at(self._fs, self._directory, sight.position).body
-            checkpoint, group = decode_checkpoint(body), GroupLog()
+            checkpoint = decode_checkpoint(body)
+            group = GroupLog()
             found.owners.add(checkpoint.identity)
             for part in checkpoint.groups:
                 group.begin(part)
@@ -184,8 +212,11 @@ class _Salvage:
             self._take_trim(group)
 
     def _take_last(self, index: int) -> None:
-        self._found.last, self._unknown_bytes = max(self._found.last or 0, index), 0
+        """Note a frame that tells the last index. Earlier gaps cannot hide a higher one."""
+        self._found.last = max(self._found.last or 0, index)
+        self._unknown_bytes = 0
 
     def _take_trim(self, group: GroupLog) -> None:
+        """Note a frame that tells the trimmed index. Earlier gaps cannot hide a higher one."""
         self._found.trimmed = max(self._found.trimmed, trimmed_index(group))
         self._found.is_trim_in_doubt = False

@@ -2,10 +2,9 @@
 
 Theory of operation
 -------------------
-A log that `recover` refuses is left alone by everything but this. What is kept of it is, per group,
-the state that its readable frames tell: the newest term, vote and compaction point, and the batches
-that follow one another without a gap from that point on. What lies behind a gap is of no use to a
-group whose entries are in order; it is counted as lost. A log of `open_wal` has rules of its own
+Only this module changes a log that `recover` refuses. For each group it keeps the state in the readable
+frames: the newest term, vote and compaction point, and the batches that follow that point without a
+gap. Raft cannot use entries after a gap, so they count as lost. A log of `open_wal` has its own rules
 (`wal.tools.plain`).
 
 Nothing is changed before a whole copy of the log stands beside it, durably: `DIR.damaged-N`. Then
@@ -17,10 +16,10 @@ Nothing is changed before a whole copy of the log stands beside it, durably: `DI
 3. The old segments and spares are removed, the new segments take their place, durably.
 4. The new `SEALED` takes the note's place: this one rename makes the directory a log again.
 
-What this cannot repair is a promise. Entries that are lost here may have been acknowledged because
+A repair can break Raft's guarantee. Entries that are lost here may have been acknowledged because
 this node held them, and a node that votes without them may help to elect a leader that lacks them.
-So a repaired node of a cluster is safe only if the others hold what it lost: where a majority is well,
-leave it out. Repair is for when there is no such majority.
+So a repaired node of a cluster is safe only if the others hold what it lost. If a majority is healthy,
+leave the damaged node out. Repair is for clusters without such a majority.
 """
 
 from __future__ import annotations
@@ -65,6 +64,7 @@ INCOMPLETE: Final = "INCOMPLETE"
 """A file in a copy that is not whole yet. The next repair makes that copy again."""
 NOTE: Final = b"raftdeck wal repair: not a log; the original is in "
 NOTE_BYTES_MAX: Final = 4_096
+_INDEX_BYTES: Final = 8
 
 
 class RepairError(WalError):
@@ -110,8 +110,10 @@ class Repair:
 
 def damage_text(error: CorruptLogError | IdentityMismatchError) -> str:
     """Return where and how a log is damaged, without advice."""
-    if isinstance(error, IdentityMismatchError) or not error.position:
-        return str(error) if isinstance(error, IdentityMismatchError) else error.reason
+    if isinstance(error, IdentityMismatchError):
+        return str(error)
+    if not error.position:
+        return error.reason
     return f"{position_text(error.position)}: {error.reason}"
 
 
@@ -139,7 +141,8 @@ def repair(
         done = Repair()
         noted = _noted(fs, directory)
         if noted is not None:
-            done.copy, done.resumed = noted, True
+            done.copy = noted
+            done.resumed = True
             done.damage = "an interrupted repair"
         else:
             try:
@@ -178,8 +181,10 @@ class _Group:
     """Last index of the group, according to the newest frame that says so."""
 
     def take_checkpoint(self, checkpoint: GroupCheckpoint) -> None:
-        log = self.log
-        log.term, log.vote, log.config = checkpoint.term, checkpoint.vote, checkpoint.config
+        """Take the state at the start of a segment. Batches after its last index were truncated."""
+        self.log.term = checkpoint.term
+        self.log.vote = checkpoint.vote
+        self.log.config = checkpoint.config
         self.release(checkpoint.released_index, checkpoint.released_term)
         self.last_known = max(checkpoint.last_index, checkpoint.released_index)
         self.truncate(self.last_known + 1)
@@ -190,6 +195,7 @@ class _Group:
             return
         if ref.base_index <= self.newest:
             later = [base for base in self.batches if base >= ref.base_index]
+            # Terms never decrease along a log. So the later batches were truncated, in a lost frame.
             if later and self.batches[min(later)].term < ref.term:
                 self.truncate(ref.base_index)
         self.newest = max(self.newest, ref.base_index)
@@ -197,13 +203,14 @@ class _Group:
         self.last_known = max(self.last_known, ref.last_index)
 
     def truncate(self, index: int) -> None:
-        for base in [base for base, ref in self.batches.items() if ref.last_index >= index]:
-            del self.batches[base]
+        """Drop the batches that have entries from `index` on."""
+        self.batches = {base: ref for base, ref in self.batches.items() if ref.last_index < index}
         self.last_known = min(self.last_known, index - 1)
 
     def release(self, index: int, term: int) -> None:
         if index > self.log.released_index:
-            self.log.released_index, self.log.released_term = index, term
+            self.log.released_index = index
+            self.log.released_term = term
 
     def keep_contiguous(self) -> int:
         """Keep the consecutive entries from the compaction point on; return where they end."""
@@ -242,21 +249,24 @@ def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
     This finds the logs of release 0.3.0 that have an owner of their own, and no bookmark yet. A program could store
     the same with `Log`, so the report names this reading.
     """
+    trial = Repair()
     try:
-        found = _salvage_groups(fs, directory, done := Repair())
+        found = _salvage_groups(fs, directory, trial)
     except RepairError:
         return False
     if list(found.groups) != [GROUP]:
         return False
     log = found.groups[GROUP]
-    last = max([log.last_index, *(loss.last for loss in done.losses)])
-    is_shaped = (log.term, log.vote, len(log.config)) == (TERM, 0, 8)
-    return is_shaped and int.from_bytes(log.config, "little") <= last
+    if log.term != TERM or log.vote != 0 or len(log.config) != _INDEX_BYTES:
+        return False
+    last_index = max([log.last_index, *(loss.last for loss in trial.losses)])
+    return int.from_bytes(log.config, "little") <= last_index
 
 
 def _salvage_plain(
     fs: ReadFilesystem, directory: str, done: Repair, *, keep_later: bool
 ) -> Recovered:
+    """Return the state that a repair keeps of a log of `open_wal`. Add the losses and counts to `done`."""
     found = read_remains(fs, directory)
     if len(found.owners) != 1 or found.last is None:
         problem = (
@@ -270,13 +280,10 @@ def _salvage_plain(
     (owner,) = found.owners
     live = [ref for ref in found.batches if ref.last_index > found.trimmed]
     kept = live if keep_later else _before_gap(live, found)
-    following = found.trimmed + 1
-    for base, last in [*((ref.base_index, ref.last_index) for ref in kept), (found.last + 1, 0)]:
-        if base > following:
-            done.losses.append(Loss(GROUP, following, base - 1))
-        following = last + 1
+    done.losses += _gaps(kept, found.trimmed + 1, found.last)
     group = live_group(fs, directory, kept, found.trimmed, found.last)
-    done.frames_kept, done.frames_damaged = found.frames_kept, found.frames_damaged
+    done.frames_kept = found.frames_kept
+    done.frames_damaged = found.frames_damaged
     done.records = KeptRecords(
         count=sum(ref.count for ref in group.batches if ref.size),
         trimmed_index=found.trimmed,
@@ -289,16 +296,37 @@ def _salvage_plain(
 
 
 def _before_gap(live: list[BatchRef], found: Remains) -> list[BatchRef]:
-    """Return the batches before the first lost record. After a lost trim, the oldest ones are missing rightly."""
-    following = live[0].base_index if live and found.is_trim_in_doubt else found.trimmed + 1
+    """Return the batches before the first lost record."""
+    next_index = found.trimmed + 1
+    if (
+        live and found.is_trim_in_doubt
+    ):  # a lost trim may explain why the oldest records are missing
+        next_index = live[0].base_index
     for place, ref in enumerate(live):
-        if ref.base_index > following:
+        if ref.base_index > next_index:
             return live[:place]
-        following = ref.last_index + 1
+        next_index = ref.last_index + 1
     return live
 
 
+def _gaps(batches: list[BatchRef], first: int, last: int) -> list[Loss]:
+    """Return the ranges from index `first` to `last` that none of the ordered batches covers."""
+    gaps = []
+    next_index = first
+    for ref in batches:
+        if ref.base_index > next_index:
+            gaps.append(Loss(GROUP, next_index, ref.base_index - 1))
+        next_index = ref.last_index + 1
+    if next_index <= last:
+        gaps.append(Loss(GROUP, next_index, last))
+    return gaps
+
+
 def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recovered:
+    """Replay the readable frames of a node's log, and return each group's state up to its first gap.
+
+    Adds the losses and counts to `done`. Raises RepairError unless the log has exactly one owner.
+    """
     groups: dict[int, _Group] = {}
     identity: LogIdentity | None = None
     for sight in walk(fs, directory):
@@ -384,27 +412,35 @@ def _copy_aside(fs: Filesystem, directory: str) -> str:
     for name in fs.listdir(copy):
         if name != INCOMPLETE:
             fs.unlink(f"{copy}/{name}")
-    fs.open(f"{copy}/{INCOMPLETE}", create=not fs.exists(f"{copy}/{INCOMPLETE}")).close()
+    # The marker is durable before any data and goes last, so an interrupted copy is recognized.
+    marker = f"{copy}/{INCOMPLETE}"
+    fs.open(marker, create=not fs.exists(marker)).close()
     fs.sync_dir(copy)
     for name in _names(fs, directory):
-        with (
-            closing(fs.open_read(f"{directory}/{name}")) as source,
-            closing(fs.open(f"{copy}/{name}", create=True)) as target,
-        ):
-            offset, size = 0, source.size()
-            while offset < size:
-                piece = source.pread(min(COPY_BYTES, size - offset), offset)
-                target.pwritev([piece], offset)
-                offset += len(piece)
-            target.sync()
+        _copy_file(fs, f"{directory}/{name}", f"{copy}/{name}")
     fs.sync_dir(copy)
-    fs.unlink(f"{copy}/{INCOMPLETE}")
+    fs.unlink(marker)
     fs.sync_dir(copy)
     return copy
 
 
+def _copy_file(fs: Filesystem, source_path: str, target_path: str) -> None:
+    """Copy a file to a new one, and sync its content."""
+    with (
+        closing(fs.open_read(source_path)) as source,
+        closing(fs.open(target_path, create=True)) as target,
+    ):
+        size = source.size()
+        offset = 0
+        while offset < size:
+            piece = source.pread(min(COPY_BYTES, size - offset), offset)
+            target.pwritev([piece], offset)
+            offset += len(piece)
+        target.sync()
+
+
 def _noted(fs: ReadFilesystem, directory: str) -> str | None:
-    """Return the copy that the note of an interrupted repair names."""
+    """Return the path of the original's copy if a repair was interrupted here; else None."""
     path = f"{directory}/{SEALED_NAME}"
     if not fs.exists(path):
         return None
@@ -453,6 +489,7 @@ def _rebuild(
             fs.rename(f"{fresh}/{name}", f"{directory}/{name}")
     fs.sync_dir(directory)
     fs.sync_dir(fresh)
+    # Until this rename replaces the note, a crash leaves a directory that no process opens as a log.
     fs.rename(f"{fresh}/{SEALED_NAME}", f"{directory}/{SEALED_NAME}")
     fs.sync_dir(directory)
     fs.sync_dir(fresh)

@@ -24,7 +24,7 @@ HEX_BYTES_MAX: Final = 4_096
 
 
 def place_document(position: int) -> Document:
-    """Return a position as text: file and byte."""
+    """Return the fields of a document that give a position: the segment's file and the byte."""
     return {
         "segment": segment_name(number_of_position(position)),
         "byte": offset_of_position(position),
@@ -40,6 +40,7 @@ def group_of(sight: Sight) -> int | None:
 
 
 def _codec(sight: Sight) -> str | None:
+    """Return the name of a frame's compression; None if it is not compressed, or is unreadable."""
     header = sight.header
     if header is None or not header.flags:
         return None
@@ -75,13 +76,18 @@ def frame_cells(sight: Sight) -> tuple[str, ...]:
     if header is None:
         return place, "-", "-", "-", "-", "-", str(sight.damage)
     group = group_of(sight)
-    shown = "-" if group is None else str(group)
+    group_cell = "-" if group is None else str(group)
     indexes = str(header.base_index) if header.base_index else "-"
     if header.count > 1:
         indexes = f"{header.base_index}-{header.base_index + header.count - 1}"
     codec = _codec(sight)
-    word = str(sight.damage) if sight.damage else f"ok {codec}" if codec else "ok"
-    return place, header.kind.name, shown, str(header.term), indexes, str(sight.size), word
+    if sight.damage:
+        state = str(sight.damage)
+    elif codec:
+        state = f"ok {codec}"
+    else:
+        state = "ok"
+    return place, header.kind.name, group_cell, str(header.term), indexes, str(sight.size), state
 
 
 def _body(fs: ReadFilesystem, directory: str, sight: Sight) -> bytes | None:
@@ -110,7 +116,8 @@ class Shower:
         self._fs = fs
         self._directory = directory
         self._as_hex = as_hex
-        self._is_plain, self._trimmed = is_plain(fs, directory), 0
+        self._is_plain = is_plain(fs, directory)
+        self._trimmed = 0
         with suppress(CorruptLogError):  # `dump` and `verify` report it
             if (bookmark := read_bookmark(fs, directory)) is not None:
                 self._trimmed = bookmark.trimmed_index
@@ -142,7 +149,8 @@ class Shower:
         if header is None:
             return None
         if header.kind is Kind.HARD_STATE and (body := _body(self._fs, self._directory, sight)):
-            return f"trim to {int.from_bytes(body_of_hard_state(body)[1], 'little')}"
+            _, configuration = body_of_hard_state(body)  # `open_wal` stores the trimmed index there
+            return f"trim to {int.from_bytes(configuration, 'little')}"
         if header.kind is Kind.RELEASE:
             return f"trim to {header.base_index}"
         if header.kind is not Kind.BATCH:

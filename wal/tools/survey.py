@@ -5,7 +5,7 @@ the valid frames at the start of the newest one. The pages after those are read 
 that a page refers to was written before it, so it is in the pages before, which are read later. So an unfinished
 frame never looks like a damaged one.
 
-`walk` lists all frames, also behind damage. `recovered` judges the log as an open would.
+`walk` lists all frames, also those after damage. `recovered` checks the log as opening it would.
 """
 
 from __future__ import annotations
@@ -78,19 +78,32 @@ class _Newest:
     """A `ReadFile` over the newest segment, whose end comes from memory."""
 
     def __init__(self, file: ReadFile, end: _End) -> None:
-        self._file, self._end, self.close = file, end, file.close
+        self._file = file
+        self._end = end
 
     def pread(self, length: int, offset: int) -> bytes:
-        """See `ReadFile.pread`."""
-        start, size, pages = self._end
-        stop = min(offset + length, size)
-        stored = self._file.pread(min(stop, start) - offset, offset) if offset < start else b""
-        if stop <= start or len(stored) < start - offset:  # the file was released and shortened
-            return stored
-        skipped = max(offset, start) % _PAGE_BYTES
-        offsets = range(max(offset, start) - skipped, stop, _PAGE_BYTES)
-        rest = b"".join(pages.get(at, _BLANK) for at in offsets)
-        return stored + rest[skipped : max(skipped, stop - offsets.start)]
+        """Read the part before the saved end from the file, and the rest from the saved pages."""
+        saved_from = self._end.start
+        stop = min(offset + length, self._end.size)
+        from_file = b""
+        if offset < saved_from:
+            from_file = self._file.pread(min(stop, saved_from) - offset, offset)
+            if offset + len(from_file) < saved_from:
+                return from_file  # the read ends earlier, or the file was released and shortened
+        return from_file + self._read_saved(max(offset, saved_from), stop)
+
+    def _read_saved(self, start: int, stop: int) -> bytes:
+        """Return a range of the saved end. A page that was not saved is blank."""
+        if stop <= start:
+            return b""
+        first_page_at = start - start % _PAGE_BYTES
+        page_offsets = range(first_page_at, stop, _PAGE_BYTES)
+        pages = b"".join(self._end.pages.get(offset, _BLANK) for offset in page_offsets)
+        return pages[start - first_page_at : stop - first_page_at]
+
+    def close(self) -> None:
+        """See `ReadFile.close`."""
+        self._file.close()
 
     def size(self) -> int:
         """See `ReadFile.size`."""
@@ -140,33 +153,50 @@ class Snapshot:
 
 
 def _read_end(file: ReadFile, number: int) -> _End:
-    stop, size = Stop(), file.size()
-    start, limit = 0, size
+    """Save the part of the newest segment that a writer may still change: the pages after its valid frames."""
+    stop = Stop()
+    size = file.size()
+    start = 0
+    limit = size
     with suppress(FrameError, OtherFormatError):  # the reader of the snapshot reports them
         first = next(read_frames(file, number, stop), None)
         if first is not None and first.begins_segment(number):
             durable = _durable_offset(file, number, first.uid)
             for _ in read_frames(file, number, stop, start=durable, uid=first.uid):
-                pass
+                pass  # this only advances `stop`
             start = stop.offset - stop.offset % _PAGE_BYTES
             if decode_checkpoint(first.body).recycled:  # leave out the data of the earlier use
-                later = scan_frames(file, stop.offset)
-                ends = (at + x.frame_len for at, x in later if x.segment_uid == first.uid)
-                limit = min(size, max(ends, default=stop.offset) + FRAME_BYTES_MIN)
-    offsets = reversed(range(start, limit, _PAGE_BYTES))
-    pages = ((at, file.pread(_PAGE_BYTES, at).ljust(_PAGE_BYTES, b"\0")) for at in offsets)
-    return _End(start, size, {at: page for at, page in pages if page != _BLANK})
+                frame_ends = (
+                    offset + prefix.frame_len
+                    for offset, prefix in scan_frames(file, stop.offset)
+                    if prefix.segment_uid == first.uid
+                )
+                limit = min(size, max(frame_ends, default=stop.offset) + FRAME_BYTES_MIN)
+    # Read the last page first. Otherwise we could save an unfinished frame, and then a later frame
+    # which says that the unfinished one is durable. That would look like damage.
+    pages = {}
+    for offset in reversed(range(start, limit, _PAGE_BYTES)):
+        page = file.pread(_PAGE_BYTES, offset).ljust(_PAGE_BYTES, b"\0")
+        if page != _BLANK:
+            pages[offset] = page
+    return _End(start, size, pages)
 
 
 def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
-    """Return how far a segment is durable according to one of its last frames. That part never changes."""
-    for offset in reversed(range(0, file.size(), CHUNK_BYTES)):
-        chunk = file.pread(CHUNK_BYTES, offset)
-        place = len(chunk)
-        while (place := chunk.rfind(uid.to_bytes(8, "little"), 0, place)) >= 0:
-            with suppress(FrameError):
-                durable = decode_prefix(chunk[place : place + FRAME_BYTES_MIN]).durable_pos
-                return max(0, min(durable - position_at(number, 0), offset + place))
+    """Return how far a segment is durable according to one of its last frames. That part never changes.
+
+    Every frame begins with the segment's uid, so this searches the file backwards for those bytes.
+    """
+    uid_bytes = uid.to_bytes(8, "little")
+    for chunk_offset in reversed(range(0, file.size(), CHUNK_BYTES)):
+        chunk = file.pread(CHUNK_BYTES, chunk_offset)
+        place = chunk.rfind(uid_bytes)
+        while place >= 0:
+            with suppress(FrameError):  # an unfinished frame, or the same bytes in a value
+                prefix = decode_prefix(chunk[place : place + FRAME_BYTES_MIN])
+                durable = prefix.durable_pos - position_at(number, 0)
+                return max(0, min(durable, chunk_offset + place))
+            place = chunk.rfind(uid_bytes, 0, place)
     return 0
 
 
@@ -179,8 +209,10 @@ class _Sample(GroupLog):
     """Gets the indexes that truncations, releases and copies name. Recovery looks up no other batch."""
 
     def place(self, ref: BatchRef) -> None:
+        """Remember a batch only if it has no body, or contains one of the `kept` indexes."""
         at = bisect_left(self.kept, ref.base_index)
-        if not ref.size or (at < len(self.kept) and self.kept[at] <= ref.last_index):
+        has_kept_index = at < len(self.kept) and self.kept[at] <= ref.last_index
+        if not ref.size or has_kept_index:
             GroupLog.place(self, ref)
 
     def _move(self, ref: BatchRef) -> None:
@@ -208,7 +240,7 @@ def recover_sparsely(fs: ReadFilesystem, directory: str) -> Recovered:
         if not named:
             return found
     except CorruptLogError:
-        if not named:
+        if not named:  # else the error may only mean that a named batch was not kept
             raise
     kept = sorted(named)
     return recover(fs, directory, make_group=lambda: _Sample(kept=kept))
@@ -267,17 +299,19 @@ def walk(
     file are not listed. With `seeks`, `start` must be the position of a valid frame, and the frames before it are
     not read. Raises OtherFormatError, OSError.
     """
-    numbers = [n for n in segment_numbers(fs, directory) if n >= number_of_position(start)]
+    first_number = number_of_position(start)
+    numbers = [number for number in segment_numbers(fs, directory) if number >= first_number]
     for place, number in enumerate(numbers):
-        more = numbers[place + 1 :]
-        proof = position_at(more[0], 0) if more else sealed_end
+        # A log begins a segment only after the previous one is durable.
+        is_newest = place == len(numbers) - 1
+        durable_end = sealed_end if is_newest else position_at(numbers[place + 1], 0)
         try:
             file = fs.open_read(f"{directory}/{segment_name(number)}")
         except FileNotFoundError:
             continue  # released meanwhile
         with closing(file):
             offset = max(0, start - position_at(number, 0)) if seeks else 0
-            for sight in _walk_file(file, number, proof, offset):
+            for sight in _walk_file(file, number, durable_end, offset):
                 if sight.position >= start:
                     yield sight
 
@@ -291,26 +325,33 @@ def walk_segment(
     return takewhile(lambda sight: sight.position < end, sights)
 
 
-def _walk_file(file: ReadFile, number: int, proof: int, start: int) -> Iterator[Sight]:
-    """List the frames of one segment. Everything before `proof` was durable."""
+def _walk_file(file: ReadFile, number: int, durable_end: int, start: int) -> Iterator[Sight]:
+    """List the frames and the damaged places of one segment, from the offset `start` on.
+
+    Everything before the position `durable_end` is known to have been durable.
+    """
     uid = _own_uid(file, number)
-    offset: int | None = start if uid is not None else None
-    while offset is not None:
+    if uid is None:
+        return
+    offset = start
+    while True:
         stop = Stop()
         yield from map(Sight.of, read_frames(file, number, stop, start=offset, uid=uid))
-        rest = [
-            (later, prefix.durable_pos)
-            for later, prefix in scan_frames(file, stop.offset + 8)
-            if prefix.segment_uid == uid
-        ]
-        if stop.cause is None or not (rest or stop.ours):
-            return
+        later_offsets = []
+        proved_end = durable_end
+        for later_offset, prefix in scan_frames(file, stop.offset + 8):  # frames are 8-byte aligned
+            if prefix.segment_uid == uid:
+                later_offsets.append(later_offset)
+                proved_end = max(proved_end, prefix.durable_pos)
+        if stop.cause is None or not (later_offsets or stop.ours):
+            return  # a clean end, or only the data of an earlier use of the file
         position = position_at(number, stop.offset)
-        durable = max([durable for _, durable in rest], default=0)
         header, sequence = _header_at(file, stop.offset)
-        yield Sight(position, header, sequence, stop.cause, max(durable, proof) > position)
-        offset = rest[0][0] if rest else None
-        if offset is not None and header is not None:
+        yield Sight(position, header, sequence, stop.cause, proved=proved_end > position)
+        if not later_offsets:
+            return
+        offset = later_offsets[0]
+        if header is not None:  # the scan misses the next frame if that one is damaged too
             offset = min(offset, stop.offset + frame_size(header.payload_len))
 
 

@@ -89,7 +89,8 @@ def cached_bytes(path: str | os.PathLike[str]) -> int:
     """Return how much of a file is in the page cache (mincore). Raises OSError."""
     if not (size := os.stat(path).st_size):
         return 0
-    pages = (ctypes.c_ubyte * -(-size // mmap.PAGESIZE))()
+    page_count = -(-size // mmap.PAGESIZE)  # rounded up
+    pages = (ctypes.c_ubyte * page_count)()  # mincore sets the lowest bit for each cached page
     with (
         open(path, "rb") as file,
         mmap.mmap(file.fileno(), size, access=mmap.ACCESS_COPY) as mapped,

@@ -18,6 +18,10 @@ def find(name: str) -> Callable[..., int] | None:
 def call(name: str, *arguments: object) -> None:
     """Call a function that returns 0 on success. Raises OSError, with ENOSYS if this system lacks it."""
     function = find(name)
-    if function is None or function(*arguments):
-        number = errno.ENOSYS if function is None else ctypes.get_errno()
-        raise OSError(number, f"{name}: {os.strerror(number)}")
+    if function is None:
+        number = errno.ENOSYS
+    elif function(*arguments) != 0:
+        number = ctypes.get_errno()
+    else:
+        return
+    raise OSError(number, f"{name}: {os.strerror(number)}")
