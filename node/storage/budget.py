@@ -37,8 +37,8 @@ class DiskBudget:
         self._space = Space(0, 0)
         self._room_bytes = 0
         """Free space for clients' writes."""
-        self._is_starved = False
-        """Whether the log ran out of space, and has not completed a write since."""
+        self.is_starved = False
+        """Whether the log ran out of space. The store clears this when a write completes."""
         self.check_at = 0
         """When the next `check` is due (ns)."""
         self.share_bytes = 0
@@ -59,10 +59,6 @@ class DiskBudget:
         if self._room_bytes > ROOMY_BYTES:
             self.check_at = now + ROOMY_CHECK_NS
 
-    def note_write_completed(self) -> None:
-        """Note that the log has found space for a write."""
-        self._is_starved = False
-
     @property
     def disk_full(self) -> bool:
         """Whether only the reserve is left, or the log waits for space.
@@ -72,10 +68,10 @@ class DiskBudget:
         as full until a write completes, or the log's queue is empty.
         """
         if self._log.disk_full:
-            self._is_starved = True
-        elif self._is_starved and not self._log.queued_bytes:
-            self._is_starved = False
-        return self._is_starved or not self._room_bytes
+            self.is_starved = True
+        elif self.is_starved and not self._log.queued_bytes:
+            self.is_starved = False
+        return self.is_starved or not self._room_bytes
 
     @property
     def free_bytes(self) -> int:

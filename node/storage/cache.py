@@ -122,7 +122,7 @@ class BatchCache:
             self._cached_bytes += SLOT_BYTES + slot.size
             added.append(slot)
         if self._cached_bytes > CACHE_BYTES_MAX:
-            self.evict()
+            self._evict()
         return added
 
     def mark_durable(self, slot: Slot, position: int) -> None:
@@ -133,6 +133,8 @@ class BatchCache:
         slot.ref = BatchRef(meta.term, meta.base_index, meta.count, payload_bytes, position)
         if not slot.is_dropped:
             self._groups[slot.group].pin(slot, number_of_position(position))
+        if self._cached_bytes > CACHE_BYTES_MAX:
+            self._evict()
 
     def read(self, group: GroupId, base_index: Index) -> Batch:
         """Return a batch by its base index. A corrupt frame raises `wal.CorruptLogError`."""
@@ -149,7 +151,7 @@ class BatchCache:
 
     # ---- eviction ------------------------------------------------------------------------
 
-    def evict(self) -> None:
+    def _evict(self) -> None:
         """Evict the oldest durable batches while the cache is too large."""
         while self._cached_bytes > CACHE_BYTES_MAX and self._cached[0].ref is not None:
             slot = self._cached.popleft()
