@@ -38,11 +38,11 @@ class Action(NamedTuple):
 
     @classmethod
     def plain(cls, kind: str, text: str) -> Action:
-        """Return an action whose words are finished."""
+        """Return an action with a fixed text, which has no operands."""
         return cls(kind, text.replace("{", "{{").replace("}", "}}"))
 
     def text(self, show: Callable[[Buffer], str]) -> str:
-        """Return the full words. `show` turns a key or a value into text."""
+        """Describe the action in full. `show` turns a key or a value into text."""
         words = self.template.format(*map(show, self.operands))
         if not self.parts:
             return words
@@ -63,13 +63,13 @@ class Action(NamedTuple):
 
 
 def action_of(entry: Buffer) -> Action:
-    """Decode an entry of a Raft log. One that the state machine would refuse has the kind "data"."""
+    """Describe an entry of a Raft log. An entry that the state machine would refuse has the kind "data"."""
     command = decode(entry, 0, len(entry))
-    with suppress(ValueError):  # the request or the membership is malformed
-        if command is not None and entry[0] == Opcode.MEMBERSHIP:
-            members = unpack_membership(bytes(entry[ENTRY_HEADER_BYTES:]))
-            return Action("membership", f"membership: {membership_words(members)}", "members")
-        if command is not None:
+    if command is not None:
+        with suppress(ValueError):  # the request or the membership is malformed
+            if entry[0] == Opcode.MEMBERSHIP:
+                members = unpack_membership(bytes(entry[ENTRY_HEADER_BYTES:]))
+                return Action("membership", f"membership: {membership_words(members)}", "members")
             return _of_command(command)
     return Action("data", "data {}", "invalid", (entry,))
 
@@ -88,6 +88,7 @@ def membership_words(members: Membership) -> str:
 
 
 def _of_command(command: Command) -> Action:
+    """Describe a decoded entry."""
     opcode, session, _, _, key, expected, value, nested = command
     match opcode:
         case Opcode.PUT:
@@ -98,7 +99,7 @@ def _of_command(command: Command) -> Action:
             words = "cas {} = {} if " + ("absent" if expected is None else "it is {}")
             return Action("cas", words, "cas {}←{}", (key, value, expected or b""), key)
         case Opcode.BATCH:
-            parts = [_of_command(each) for each in nested]
+            parts = [_of_command(inner) for inner in nested]
             return Action("txn", "atomic batch", f"batch of {len(parts)}", parts=parts)
         case Opcode.REQUEST:
             return _of_request(model.unpack_write(bytes(value)))
@@ -111,6 +112,7 @@ def _of_command(command: Command) -> Action:
 
 
 def _of_request(request: model.Write) -> Action:
+    """Describe a request of etcd's model, or a step of a transaction."""
     name = type(request).__name__.lower()
     match request:
         case model.Put(key, value, lease):
@@ -119,9 +121,9 @@ def _of_request(request: model.Write) -> Action:
             return Action("put", words, "" if request.keep_value else "{}←{}", (key, value), key)
         case model.Delete(key, end):
             brief = "del range" if end else "del {}"
-            return Action("delete", f"delete {_range(end)}", brief, (key, end), key, end)
+            return Action("delete", f"delete {_range_template(end)}", brief, (key, end), key, end)
         case model.Select(key, end):
-            return Action("get", f"get {_range(end)}", name, (key, end), key, end)
+            return Action("get", f"get {_range_template(end)}", name, (key, end), key, end)
         case model.Txn(compares, then, otherwise):
             branches = {
                 "if": [*map(_of_compare, compares)],
@@ -145,13 +147,15 @@ def _of_request(request: model.Write) -> Action:
 
 
 def _of_compare(compare: model.Compare) -> Action:
-    key, end, operand = compare.key, compare.end, compare.operand
-    words = f"{compare.field} of {_range(end)} {compare.relation} {{2}}"
-    shown = operand if isinstance(operand, bytes) else b"%d" % operand
-    return Action("txn", words, "", (key, end, shown), key, end)
+    """Describe a condition of a transaction, such as "version of KEY = 3"."""
+    template = f"{compare.field} of {_range_template(compare.end)} {compare.relation} {{2}}"
+    operand = compare.operand if isinstance(compare.operand, bytes) else b"%d" % compare.operand
+    operands = (compare.key, compare.end, operand)
+    return Action("txn", template, operands=operands, key=compare.key, end=compare.end)
 
 
-def _range(end: bytes) -> str:
-    return (
-        "keys from {0}" if end == model.TO_THE_END else "keys from {0} below {1}" if end else "{0}"
-    )
+def _range_template(end: bytes) -> str:
+    """Return the template that names a key or a range. Operand 0 is the key, and operand 1 is `end`."""
+    if end == model.TO_THE_END:
+        return "keys from {0}"
+    return "keys from {0} below {1}" if end else "{0}"

@@ -62,22 +62,30 @@ class Frozen:
     def __init__(self, totals: SnapshotTotals, rows: Generator[Row[Any]]) -> None:
         self._source = rows
         self._first: bytes | None = _TOTALS.pack(totals.revision, totals.keys)
-        self._rows = chain(list(islice(rows, 1)), rows)  # the first `next` fixes the moment
+        # The generator takes the engine's snapshot only when it starts. So read one row now, before further writes.
+        first_row = list(islice(rows, 1))
+        self._rows = chain(first_row, rows)
         self._count = 0
         self._is_read = False
 
     def next_chunk(self, bytes_target: int) -> bytes | None:
         """Return the next chunk of about `bytes_target` bytes; None at the end."""
-        if self._first is not None or self._is_read:
-            first, self._first = self._first, None
-            return first
-        chunk, count = bytearray(_ARRAY.size), 0
+        if self._is_read:
+            return None
+        if self._first is not None:
+            totals = self._first
+            self._first = None
+            return totals
+        chunk = bytearray(
+            _ARRAY.size
+        )  # room for the msgpack header, which needs the number of rows
+        count = 0
         for row in islice(self._rows, CHUNK_ROWS_MAX):
             _append_row(row, chunk, -1)
             count += 1
             if len(chunk) >= bytes_target:
                 break
-        if not count:
+        if not count:  # the last chunk has the number of all rows
             self._is_read = True
             return _COUNT.pack(self._count)
         self._count += count
@@ -91,13 +99,15 @@ class Frozen:
 
 def read_rows(chunks: Iterator[bytes]) -> Iterator[list[Row[Record]]]:
     """Yield the rows of each chunk. Raises ValueError if the chunks are malformed or not complete."""
-    first, count, is_complete = next(chunks, b""), 0, False
+    first = next(chunks, b"")
+    count = 0
+    is_complete = False
     try:
         if len(first) != _TOTALS.size:
             yield from _old_rows(first, chunks)
             return
         for chunk in chunks:
-            is_complete = chunk == _COUNT.pack(count)
+            is_complete = chunk == _COUNT.pack(count)  # the last chunk has the number of all rows
             if not is_complete:
                 rows = _ROWS.decode(chunk)
                 count += len(rows)
@@ -114,36 +124,53 @@ def _old_rows(first: bytes, chunks: Iterator[bytes]) -> Iterator[list[Row[Record
     table = bytearray(first[_OLD_HEAD.size :])
     while len(table) < table_bytes and (chunk := next(chunks, b"")):
         table += chunk
-    yield [(numbered(SESSIONS, one.id), one, 0) for one in _old_sessions(bytes(table))]
-    count = size = 0
+    yield [(numbered(SESSIONS, saved.id), saved, 0) for saved in _old_sessions(bytes(table))]
+    count = 0
+    item_bytes = 0
     for chunk in chunks:
         items = list(_old_items(chunk))
         count += len(items)
-        size += sum(len(item.key) + len(item.value) for item in items)
+        item_bytes += sum(len(item.key) + len(item.value) for item in items)
         yield [(ITEMS + item.key, item, 0) for item in items]
-    if (count, len(table)) != (keys, table_bytes):
+    if count != keys or len(table) != table_bytes:
         raise ValueError(f"{count} keys, but the snapshot should have {keys}")
-    oldest = revision and revision + 1
-    yield [(HEAD, Head(0, 0, time_ms, revision, keys, size, oldest, oldest), 0)]
+    oldest = revision + 1 if revision else 0  # these formats have no history
+    head = Head(
+        time_ms=time_ms,
+        revision=revision,
+        keys=keys,
+        item_bytes=item_bytes,
+        kept_from=oldest,
+        oldest=oldest,
+    )
+    yield [(HEAD, head, 0)]
 
 
 def _old_sessions(table: bytes) -> Iterator[SavedSession]:
+    """Decode the session table of format 1 to 3."""
     offset = 0
     while offset < len(table):
-        number, floor, count = _OLD_SESSION.unpack_from(table, offset)
+        session_id, floor, replies = _OLD_SESSION.unpack_from(table, offset)
         offset += _OLD_SESSION.size
-        singles, seq = [], 0
-        for _ in range(count):
-            seq, code, revision, length = _OLD_REPLY.unpack_from(table, offset)
-            offset += _OLD_REPLY.size + length
-            singles.append((seq, code, revision, table[offset - length : offset]))
-        yield SavedSession(number, offset, floor, seq, [], singles)
+        singles = []
+        seq = 0
+        for _ in range(replies):
+            seq, code, revision, detail_bytes = _OLD_REPLY.unpack_from(table, offset)
+            detail_at = offset + _OLD_REPLY.size
+            offset = detail_at + detail_bytes
+            singles.append((seq, code, revision, table[detail_at:offset]))
+        # The table is in the order of last use, so the offset can serve as `used`.
+        yield SavedSession(
+            session_id, used=offset, floor=floor, newest=seq, runs=[], singles=singles
+        )
 
 
 def _old_items(chunk: bytes) -> Iterator[Item]:
+    """Decode a chunk of keys of format 1 to 3."""
     offset = 0
     while offset < len(chunk):
-        key_bytes, value_bytes, *numbers = _OLD_ITEM.unpack_from(chunk, offset)
-        value_at = offset + _OLD_ITEM.size + key_bytes
+        key_bytes, value_bytes, created, modified, version = _OLD_ITEM.unpack_from(chunk, offset)
+        key_at = offset + _OLD_ITEM.size
+        value_at = key_at + key_bytes
         offset = value_at + value_bytes
-        yield Item(chunk[value_at - key_bytes : value_at], chunk[value_at:offset], *numbers)
+        yield Item(chunk[key_at:value_at], chunk[value_at:offset], created, modified, version)

@@ -72,6 +72,7 @@ detail follows.
 SINGLE_ID_MIN: Final = 7 << 60
 """Above the ids of all opened sessions (`node.kv.ids`). Ids end below 2^63, because engines store them with a sign."""
 
+_SINGLE_ID_END: Final = 1 << 63
 _U64_MAX: Final = (1 << 64) - 1
 
 
@@ -163,11 +164,12 @@ def put_sizes(keys: Sequence[bytes], values: Sequence[bytes]) -> list[int]:
     """Return the entry sizes of many puts. Raises EncodeError if one is too long."""
     if not {bytes}.issuperset(map(type, chain(keys, values))):
         check_bytes(*keys, *values)
-    key_lens, value_lens = list(map(len, keys)), list(map(len, values))
-    if keys and not (
-        0 < min(key_lens) <= max(key_lens) <= KEY_BYTES_MAX and max(value_lens) <= VALUE_BYTES_MAX
+    key_lens = list(map(len, keys))
+    value_lens = list(map(len, values))
+    if keys and (
+        min(key_lens) == 0 or max(key_lens) > KEY_BYTES_MAX or max(value_lens) > VALUE_BYTES_MAX
     ):
-        for key, value in zip(keys, values, strict=True):
+        for key, value in zip(keys, values, strict=True):  # raises for the first wrong size
             _refuse_sizes(key, value)
     return [
         ENTRY_HEADER_BYTES + key_len + value_len
@@ -227,8 +229,10 @@ def request(write: model.Write, *, scope: Scope = Scope.NATIVE) -> Operation:
     if len(packed) > VALUE_BYTES_MAX:
         raise model.RefusedError(model.Why.TOO_LARGE)
     leaves = model.leaves_of(model.unpack_write(packed))
-    if scope is Scope.NATIVE and not any(isinstance(x, model.Delete) and x.end for x in leaves):
-        scope = Scope.PLAIN  # the same effect, and the only scope that release 0.2 reads
+    deletes_range = any(isinstance(leaf, model.Delete) and leaf.end for leaf in leaves)
+    if scope is Scope.NATIVE and not deletes_range:
+        # The two scopes differ only for range deletes, and release 0.2 reads only PLAIN.
+        scope = Scope.PLAIN
     size = ENTRY_HEADER_BYTES + len(packed)
     return Operation(Opcode.REQUEST, int(scope), 0, 0, (packed,), (), size)
 
@@ -255,7 +259,7 @@ def encode(operation: Operation, session: int, seq: int, acked_below: int) -> by
 
 
 def encode_noop(history_bytes: int = 0, least_revision: int = 0) -> bytes:
-    """Encode the entry with which a leader begins (Raft §5.4.2), and later tells the time.
+    """Encode the no-op that a leader appends to begin its term (Raft §5.4.2), or to advance replicated time.
 
     It carries two settings, so that all replicas change them at the same index: the limit of the history,
     and the revision of an empty map, which is 1 in etcd. If both are 0, nothing changes.
@@ -264,11 +268,13 @@ def encode_noop(history_bytes: int = 0, least_revision: int = 0) -> bytes:
 
 
 def as_first_of_term(noop: bytes) -> bytes:
-    """Return a noop that also renews all leases. Their holders could not do that without a leader.
+    """Return a no-op that also renews all leases, because their holders could not renew them without a leader.
 
-    A flag says so, not the new term itself: logs of earlier releases must lead to the same state as before.
+    The renewal depends on this flag and not on the change of term, so that logs of earlier releases
+    still lead to the same state.
     """
-    return bytes((noop[0], noop[1] | _RENEWS_LEASES)) + noop[2:]
+    opcode, flags = noop[:2]
+    return bytes((opcode, flags | _RENEWS_LEASES)) + noop[2:]
 
 
 def renews_leases(noop: Buffer) -> bool:
@@ -277,7 +283,7 @@ def renews_leases(noop: Buffer) -> bool:
 
 
 def settings_in(noop: Buffer) -> tuple[int, int]:
-    """Return the arguments of `encode_noop`."""
+    """Return the `history_bytes` and the `least_revision` that `encode_noop` has put into a no-op."""
     _, flags, _, history_bytes, *_ = _HEADER.unpack(noop)
     return history_bytes, flags & ~_RENEWS_LEASES
 
@@ -293,7 +299,7 @@ def holds_membership(count: int, body: Buffer) -> bool:
 
 
 def is_reserved(count: int, body: Buffer) -> bool:
-    """Tell whether only the cluster may write this body of a batch: it changes the members, or starts a ledger."""
+    """Tell whether clients must not send this batch body, because it changes the members or starts a ledger."""
     return holds_membership(count, body) or (
         count == 1
         and len(body) == _LEDGER_START_BYTES
@@ -320,20 +326,26 @@ def pack_membership(membership: Membership) -> bytes:
 
 def unpack_membership(packed: bytes) -> Membership:
     """Decode the result of `pack_membership`. ValueError if it is malformed."""
-    parts, offset = [], 0
+    learners: tuple[NodeId, ...] = ()
     try:
-        for number in range(4):
-            if number == 3 and offset == len(packed):
-                break
-            (count,) = struct.unpack_from("<H", packed, offset)
-            nodes = struct.unpack_from(f"<{count}I", packed, offset + 2)
-            parts.append(tuple(NodeId(node) for node in nodes))
-            offset += 2 + 4 * count
+        voters, offset = _unpack_nodes(packed, 0)
+        outgoing, offset = _unpack_nodes(packed, offset)
+        incoming, offset = _unpack_nodes(packed, offset)
+        has_learners = offset < len(packed)
+        if has_learners:
+            learners, offset = _unpack_nodes(packed, offset)
     except struct.error as error:
         raise ValueError(f"a malformed membership: {error}") from None
-    if offset != len(packed) or not parts[0] or not all(parts[3:]):
+    if offset != len(packed) or not voters or (has_learners and not learners):
         raise ValueError("a malformed membership")
-    return Membership(*parts)
+    return Membership(voters, outgoing, incoming, learners)
+
+
+def _unpack_nodes(packed: bytes, offset: int) -> tuple[tuple[NodeId, ...], int]:
+    """Decode a u16 count and that many u32 node numbers. Return the nodes, and the offset after them."""
+    (count,) = struct.unpack_from("<H", packed, offset)
+    nodes = struct.unpack_from(f"<{count}I", packed, offset + 2)
+    return tuple(NodeId(node) for node in nodes), offset + 2 + 4 * count
 
 
 def encode_open_session(*, nonce: bytes = b"") -> bytes:
@@ -347,10 +359,11 @@ def encode_open_session(*, nonce: bytes = b"") -> bytes:
 
 
 def encode_ledger_start() -> bytes:
-    """Encode the entry with which all ledgers of a group begin anew from the same state.
+    """Encode the entry at which all replicas of a group restart their ledgers from the same state.
 
-    It opens a session that nobody uses. For other engines and for earlier releases, that is its only effect.
-    The same holds unless it is alone in its batch, which no client's entry can be (`is_reserved`).
+    The entry is an open_session with a special nonce. So with another engine, or in an earlier release, it only
+    opens a session that nobody uses. It restarts the ledgers only if it is alone in its batch, and nodes
+    refuse such a batch from a client (`is_reserved`).
     """
     return encode_open_session(nonce=LEDGER_NONCE)
 
@@ -359,7 +372,8 @@ def encode_single(operation: Operation, nonce: int, clock: int) -> bytes | None:
     """Encode a single write; None unless the operation is a put or a delete, whose outcomes are small."""
     if operation.opcode not in (Opcode.PUT, Opcode.DELETE):
         return None
-    header = entry_header(operation, SINGLE_ID_MIN | nonce % (1 << 60), clock, 0)
+    write_id = SINGLE_ID_MIN + nonce % (_SINGLE_ID_END - SINGLE_ID_MIN)
+    header = entry_header(operation, write_id, seq=clock, acked_below=0)
     return b"".join([header, *operation.body])
 
 
@@ -400,8 +414,8 @@ _SCOPE_MAX: Final = int(max(Scope))
 _RENEWS_LEASES: Final = 2
 """A flag of a noop."""
 _ENTRY_AT: Final = 4
-_LEDGER_START_BYTES: Final = _ENTRY_AT + ENTRY_HEADER_BYTES + len(LEDGER_NONCE)
 """Where the entry begins in the body of a batch with one entry: behind its length."""
+_LEDGER_START_BYTES: Final = _ENTRY_AT + ENTRY_HEADER_BYTES + len(LEDGER_NONCE)
 
 pack_header: Final = _HEADER.pack
 """Does the same as `entry_header`, from the fields: opcode, flags, key_len, expect_len, session, seq,
@@ -432,24 +446,23 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
     if key_start > end:
         return None
     opcode, flags, key_len, expect_len, session, seq, acked_below = unpack_header(body, start)
-    if session == 0 or not 0 < acked_below <= seq:
-        if SINGLE_ID_MIN <= session < 1 << 63 and seq and not acked_below and opcode != _OP_CAS:
-            fields = _decode_fields(body, start, end)
-            return None if fields is None else (opcode, session, seq, 0, *fields, ())
-        return None if session or seq or acked_below else _decode_unstamped(body, start, end)
+    if not (session or seq or acked_below):
+        return _decode_unstamped(body, start, end)
+    if not acked_below:  # only a single write may lack it
+        return _decode_single(body, start, end)
+    if not session or acked_below > seq:
+        return None
     if opcode == _OP_PUT:
         value_start = key_start + key_len
-        if (
-            flags == 0 == expect_len
-            and 0 < key_len <= KEY_BYTES_MAX
-            and 0 <= end - value_start <= VALUE_BYTES_MAX
-        ):
-            key = bytes(body[key_start:value_start])
-            value = body[value_start:end]
-            if len(value) < VIEW_BYTES_MIN or 2 * len(value) < len(body):
-                value = bytes(value)
-            return (_OP_PUT, session, seq, acked_below, key, None, value, ())
-        return None
+        if flags or expect_len or not 0 < key_len <= KEY_BYTES_MAX:
+            return None
+        if not 0 <= end - value_start <= VALUE_BYTES_MAX:
+            return None
+        key = bytes(body[key_start:value_start])
+        value = body[value_start:end]
+        if len(value) < VIEW_BYTES_MIN or 2 * len(value) < len(body):
+            value = bytes(value)
+        return (_OP_PUT, session, seq, acked_below, key, None, value, ())
     if opcode == _OP_BATCH:
         if flags or key_len or expect_len:
             return None
@@ -470,22 +483,37 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
     return None if fields is None else (opcode, session, seq, acked_below, *fields, ())
 
 
+def _decode_single(body: Buffer, start: int, end: int) -> Command | None:
+    """Decode a single write (`encode_single`); None if it is malformed."""
+    opcode, _, _, _, write_id, clock, _ = unpack_header(body, start)
+    if not SINGLE_ID_MIN <= write_id < _SINGLE_ID_END or not clock or opcode == _OP_CAS:
+        return None
+    fields = _decode_fields(body, start, end)
+    return None if fields is None else (opcode, write_id, clock, 0, *fields, ())
+
+
 def _decode_unstamped(body: Buffer, start: int, end: int) -> Command | None:
-    """Decode an entry without a session. The value of a noop with settings or flags is the entry itself."""
+    """Decode an entry without a session: a membership, an open_session or a no-op. None if it is malformed.
+
+    If a no-op has settings or flags, the command's value is the whole entry, for `settings_in`.
+    """
     opcode, flags, key_len, expect_len, *_ = unpack_header(body, start)
     if opcode == _OP_MEMBERSHIP:
         return (Opcode.NOOP, 0, 0, 0, b"", None, b"", ())  # Raft has used it already
     value_at = start + ENTRY_HEADER_BYTES
-    if opcode == _OP_OPEN_SESSION and flags == 1:
+    if opcode == _OP_OPEN_SESSION and flags == 1:  # version 1: the value is a nonce
         if key_len or expect_len or end - value_at != SESSION_NONCE.size:
             return None
         return (opcode, 0, 0, 0, b"", None, bytes(body[value_at:end]), ())
-    if opcode > _OP_OPEN_SESSION or key_len or end != value_at:
+    if opcode not in (Opcode.NOOP, _OP_OPEN_SESSION) or key_len or end != value_at:
         return None
     if not (flags or expect_len):
         return (opcode, 0, 0, 0, b"", None, b"", ())
-    has_settings = flags & ~_RENEWS_LEASES <= 1 and 0 < expect_len <= HISTORY_BYTES_MAX
-    if opcode == Opcode.NOOP and (has_settings or (flags, expect_len) == (_RENEWS_LEASES, 0)):
+    least_revision = flags & ~_RENEWS_LEASES
+    history_bytes = expect_len
+    has_settings = least_revision <= 1 and 0 < history_bytes <= HISTORY_BYTES_MAX
+    only_renews_leases = flags == _RENEWS_LEASES and not history_bytes
+    if opcode == Opcode.NOOP and (has_settings or only_renews_leases):
         return (opcode, 0, 0, 0, b"", None, bytes(body[start:end]), ())
     return None
 
@@ -508,6 +536,7 @@ def renews_lease(body: Buffer, count: int) -> bool:
 
 
 def _commands(body: Buffer, count: int) -> Iterator[Command | None]:
+    """Decode the `count` entries of a batch's body, which begins with their lengths."""
     start = count * _LENGTH.size
     for (length,) in _LENGTH.iter_unpack(memoryview(body)[:start]):
         yield decode(body, start, start + length)
@@ -515,6 +544,7 @@ def _commands(body: Buffer, count: int) -> Iterator[Command | None]:
 
 
 def _frees(command: Command) -> bool:
+    """Tell whether a command cannot make the state larger (`frees_space`)."""
     opcode, _, _, _, _, expected, value, nested = command
     if opcode == _OP_REQUEST:
         try:
@@ -538,8 +568,10 @@ def _decode_fields(body: Buffer, start: int, end: int) -> tuple[bytes, bytes | N
         return None
     key = bytes(body[key_start:expect_start])
     value = bytes(body[value_start:end])
-    if opcode == _OP_CAS and (flags == 0 or (flags == 1 and expect_len == 0)):
-        return key, None if flags else bytes(body[expect_start:value_start]), value
+    if opcode == _OP_CAS and flags == 0:
+        return key, bytes(body[expect_start:value_start]), value
+    if opcode == _OP_CAS and flags == 1 and expect_len == 0:  # "expect absent"
+        return key, None, value
     if flags or expect_len:
         return None
     if opcode == _OP_PUT or (opcode == _OP_DELETE and value_start == end):
@@ -553,15 +585,17 @@ def _decode_nested(body: Buffer, start: int, end: int) -> tuple[Command, ...] | 
         return None
     nested: list[Command] = []
     while start < end:
-        first = start + _LENGTH.size
-        if len(nested) == BATCH_OPERATIONS_MAX or first > end:
+        entry_start = start + _LENGTH.size
+        if len(nested) == BATCH_OPERATIONS_MAX or entry_start > end:
             return None
-        start = first + _LENGTH.unpack_from(body, start)[0]
-        if start > end or start - first < ENTRY_HEADER_BYTES:
+        (length,) = _LENGTH.unpack_from(body, start)
+        entry_end = entry_start + length
+        if entry_end > end or length < ENTRY_HEADER_BYTES:
             return None
-        opcode, _, _, _, session, seq, acked_below = unpack_header(body, first)
-        fields = _decode_fields(body, first, start)
+        opcode, _, _, _, session, seq, acked_below = unpack_header(body, entry_start)
+        fields = _decode_fields(body, entry_start, entry_end)
         if fields is None or session or seq or acked_below:
             return None
         nested.append((opcode, 0, 0, 0, *fields, ()))
+        start = entry_end
     return tuple(nested)

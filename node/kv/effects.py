@@ -52,18 +52,19 @@ class _Result(msgspec.Struct):
 def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect:
     """Classify an entry, other than a retry, that has left the revision as it was.
 
-    Sessions and leases change without a new revision.
+    Such an entry may still count as applied, because sessions and leases change without a new revision.
     """
-    if command is None or outcome.code:
+    if command is None or outcome.code != OutcomeCode.OK:
         return _BY_CODE[outcome.code]
-    if command[0] == Opcode.BATCH:
+    opcode, _, _, _, _, _, value, _ = command
+    if opcode == Opcode.BATCH:
         return Effect.NO_WRITE
-    if command[0] != Opcode.REQUEST:
+    if opcode != Opcode.REQUEST:
         return Effect.APPLIED
     result = msgspec.msgpack.decode(outcome.detail, type=_Result) if outcome.detail else _Result()
     if result.refused:
         return Effect.REFUSED
-    request = unpack_write(bytes(command[6]))
+    request = unpack_write(bytes(value))
     if isinstance(request, Txn | Access) and not result.succeeded:
         return Effect.CONFLICT
     return Effect.NO_WRITE if isinstance(request, Step | TimeToLive) else Effect.APPLIED
@@ -87,15 +88,19 @@ class Effects:
             self._codes.append(_EFFECTS.index(effect))
 
     def has_noted(self, index: int) -> bool:
-        """Tell whether this is the newest entry without an effect."""
+        """Tell whether `index` is the entry that `note` has stored last."""
         return bool(self._indexes) and self._indexes[-1] == index
 
     def cover(self, first: int, last: int) -> None:
-        """Add a batch that has been applied, and noted."""
+        """Extend `known` by an applied batch, from index `first` to `last`. Call `note` for its entries first.
+
+        After a gap, `known` starts again at this batch. Above ENTRIES_MAX notes, the older ones are dropped.
+        """
         start = self.known.start if self.known.stop == first else first
         if len(self._indexes) > ENTRIES_MAX:
-            start = max(start, self._indexes[-ENTRIES_MAX // 2])
-            del self._indexes[: -ENTRIES_MAX // 2], self._codes[: -ENTRIES_MAX // 2]
+            del self._indexes[: -ENTRIES_MAX // 2]
+            del self._codes[: -ENTRIES_MAX // 2]
+            start = max(start, self._indexes[0])
         self.known = range(start, last + 1)
 
     def of(self, index: int) -> Effect | None:
@@ -107,12 +112,12 @@ class Effects:
         return _EFFECTS[self._codes[place]] if is_noted else Effect.APPLIED
 
     def packed(self) -> tuple[int, int, bytes, bytes]:
-        """Return it for another process on this kind of machine."""
+        """Serialize the effects for another process. The arrays keep this machine's byte order."""
         return self.known.start, self.known.stop, self._indexes.tobytes(), self._codes.tobytes()
 
     @classmethod
     def unpacked(cls, start: int, stop: int, indexes: bytes, codes: bytes) -> Effects:
-        """Reverse `packed`."""
+        """Rebuild the effects from the result of `packed`."""
         effects = cls()
         effects.known = range(start, stop)
         effects._indexes.frombytes(indexes)

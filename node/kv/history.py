@@ -31,29 +31,28 @@ _revision_of_event: Final = attrgetter("item.mod_revision")
 
 
 def event_bytes(event: KeyEvent) -> int:
-    """Return the bytes that an event counts for."""
-    item, previous = event.item, event.previous
-    return (
-        EVENT_BYTES + 2 * len(item.key) + len(item.value) + len(previous.value if previous else b"")
-    )
+    """Return how many bytes an event counts towards the limit of the history."""
+    previous_bytes = len(event.previous.value) if event.previous else 0
+    return EVENT_BYTES + 2 * len(event.item.key) + len(event.item.value) + previous_bytes
 
 
 class History:
     """All events from revision `kept_from` on. A new watch or range may begin only at `oldest`."""
 
     def __init__(self, pages: Iterable[Page], head: Head) -> None:
-        self.kept_from, self.oldest, self.compacted_ms = (
-            head.kept_from,
-            head.oldest,
-            head.compacted_ms,
-        )
+        self.kept_from = head.kept_from
+        self.oldest = head.oldest
+        self.compacted_ms = head.compacted_ms
+        """The replicated time of the last compaction."""
         self.bytes_max = head.history_bytes_max
         self._pages = deque(pages)
         self.size = sum(page.size for page in self._pages)
         self._lingering: deque[Page] = deque()
         self._lingering_bytes = 0
-        self._noticed: tuple[int, int] | None = None
-        """The last compaction's time in the log (ms), and when this node applied it (ns)."""
+        self._noticed_compaction_ms: int | None = None
+        """`compacted_ms` at the last `tick`; None before the first."""
+        self._noticed_at_ns = 0
+        """When `tick` first saw that compaction, by this node's clock."""
 
     @property
     def watched_from(self) -> int:
@@ -61,13 +60,18 @@ class History:
         return self._lingering[0].events[0].item.mod_revision if self._lingering else self.kept_from
 
     def tick(self, now: int) -> None:
-        """Take the node's own time, in ns. Without it, no page lingers."""
-        if self._noticed is None or self._noticed[0] != self.compacted_ms:
-            self._noticed = self.compacted_ms, now
-        elif self._lingering and abs(now - self._noticed[1]) >= GRACE_MS * MS:
-            self._shed(self._lingering_bytes - DROPPED_BYTES_MAX)
+        """Drop some lingering pages, once GRACE_MS have passed since this node applied the last compaction.
 
-    def _shed(self, bytes_max: int) -> None:
+        `now` is the node's own time in ns. If nobody calls this method, no page lingers.
+        """
+        if self._noticed_compaction_ms != self.compacted_ms:
+            self._noticed_compaction_ms = self.compacted_ms
+            self._noticed_at_ns = now
+        elif self._lingering and abs(now - self._noticed_at_ns) >= GRACE_MS * MS:
+            self._drop_lingering(self._lingering_bytes - DROPPED_BYTES_MAX)
+
+    def _drop_lingering(self, bytes_max: int) -> None:
+        """Drop the oldest lingering pages until at most `bytes_max` of them remain."""
         while self._lingering and self._lingering_bytes > bytes_max:
             self._lingering_bytes -= self._lingering.popleft().size
 
@@ -81,32 +85,40 @@ class History:
 
     def lose(self, revision: int) -> None:
         """Note that events up to a revision are gone."""
-        self._shed(0)
+        self._drop_lingering(0)
         self._begin_after(revision)
 
     def _begin_after(self, revision: int) -> None:
+        """Let the kept history begin after `revision`, unless it already begins later."""
         self.kept_from = max(self.kept_from, revision + 1)
         self.oldest = max(self.oldest, self.kept_from)
 
     def trim(self, now_ms: int) -> list[int]:
-        """Remove the pages over the limit, and some compacted ones. Return their revisions."""
+        """Remove the oldest pages, and return their revisions so that the caller deletes them from the engine.
+
+        All pages over `bytes_max` go at once. Compacted pages go after GRACE_MS of replicated time,
+        and only about DROPPED_BYTES_MAX of them per call.
+        """
         removed: list[int] = []
-        pages, least = self._pages, self.size - DROPPED_BYTES_MAX
-        needed = self.oldest if now_ms >= self.compacted_ms + GRACE_MS else self.kept_from
+        pages = self._pages
+        size_min = self.size - DROPPED_BYTES_MAX
+        is_grace_over = now_ms >= self.compacted_ms + GRACE_MS
+        needed_from = self.oldest if is_grace_over else self.kept_from
+        may_linger = self._noticed_compaction_ms is not None
         while self.size > self.bytes_max or (
-            pages and self.size > least and pages[0].revision < needed
+            pages and self.size > size_min and pages[0].revision < needed_from
         ):
             page = pages.popleft()
             self.size -= page.size
             removed.append(page.revision)
-            if self._noticed and self.kept_from <= page.revision < needed:
+            if may_linger and self.kept_from <= page.revision < needed_from:
                 self._lingering.append(page)
                 self._lingering_bytes += page.size
                 self._begin_after(page.revision)
             else:
                 self.lose(page.revision)
         if self._lingering:
-            self._shed(self.bytes_max - self.size)
+            self._drop_lingering(self.bytes_max - self.size)
         assert pages or not self.size, "`size` is the sum over all pages"
         assert self.kept_from <= self.oldest, "what may be watched is kept"
         return removed
@@ -119,6 +131,7 @@ class History:
         if not pages or revision > pages[-1].revision:
             return
         count = len(pages) - bisect_left(pages, revision, key=_revision_of_page)
+        # Most readers want recent events, so take the pages from the newest end of the deque.
         *later, first = islice(reversed(pages), count)
         start = bisect_left(first.events, revision, key=_revision_of_event)
         yield from first.events[start + skip :]

@@ -26,7 +26,7 @@ Other numbers must also stay unique across a restart or a restore, because messa
 * A client that chooses its own lease id must keep it unique, as in etcd. A watch id ends with its gRPC stream.
 * A snapshot's index and offset name bytes and not a request, so a late part is as good as a new one.
 * An `AppendReply` names an entry by term and index, and what it reports as durable stays durable.
-* A relayed reply carries the life of the relaying process (`node.transport.forwarding`).
+* A relayed reply carries the incarnation of the relaying process (`node.transport.forwarding`).
 * Snowflake ids contain the clock, and a mark fences the previous holder of their number (`node.dlog.ids`).
 
 Heartbeats between nodes and replies to pre-votes need no number, because no read or commit depends on them.
@@ -57,5 +57,6 @@ def lease_id(session: int, seq: int, index: int) -> int:
 
 
 def _hashed(owner: bytes, number: int) -> int:
+    """Return the id that results from `owner` and `number`. It is at least HASHED_ID_MIN."""
     digest = blake2b(owner + _U64.pack(number), digest_size=_U64.size).digest()
     return HASHED_ID_MIN + int.from_bytes(digest, "little") % (1 << _HASH_BITS)

@@ -36,6 +36,8 @@ TTL_S_MAX: Final = 9_000_000_000
 WAIT_MS_MAX: Final = 5_000
 """How long a node parks a read at most, also that of a client that has gone."""
 _AFTER_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
+_ISLICE_MAX: Final = 1 << 62
+"""`islice` refuses a limit that does not fit into a machine word."""
 _RELATIONS: Final = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 
 Field = Literal["key", "value", "create_revision", "mod_revision", "version", "lease"]
@@ -158,10 +160,14 @@ class Compare(Value, frozen=True):
 
     def holds_for(self, item: Item | None) -> bool:
         """Tell whether one key meets the condition. None stands for a range without keys."""
-        relation, kind = _RELATIONS[self.relation], type(self.operand)
+        relation = _RELATIONS[self.relation]
+        operand_type = type(self.operand)
         if item is None:
-            return kind is int and bool(relation(0, self.operand))
-        return bool(relation(kind(getattr(item, self.field)), self.operand))
+            return operand_type is int and bool(relation(0, self.operand))
+        actual = operand_type(
+            getattr(item, self.field)
+        )  # a large value is a view, which has no order
+        return bool(relation(actual, self.operand))
 
 
 class Txn(Value, frozen=True, tag=4):
@@ -363,7 +369,7 @@ def unpack_write(packed: bytes) -> Write:
     if isinstance(request, Step):
         check_step(request)
     if isinstance(request, Txn):
-        _written([request])
+        _written([request])  # raises if the transaction writes a key twice
     return request
 
 
@@ -376,8 +382,8 @@ def unpack_read(packed: bytes) -> Read:
 
 
 def waiting_query(packed: bytes) -> ReadEvents | None:
-    """Return an encoded query if it asks to wait; None for all others, also for a malformed one."""
-    if packed[1:2] != b"\2":  # the tag, after the length of the array
+    """Decode a query if it is a long poll: a `ReadEvents` with `wait_ms`. Return None for any other or malformed query."""
+    if packed[1:2] != b"\2":  # the tag of `ReadEvents`, after the length of the array
         return None
     try:
         query = unpack_read(packed)
@@ -388,16 +394,16 @@ def waiting_query(packed: bytes) -> ReadEvents | None:
 
 def result_of(outcome: Outcome) -> StoreResult:
     """Return the result of a write. Without a detail, it has only a revision. Raises `RefusedError`."""
-    return (
-        unpack_result(outcome.detail).accepted()
-        if outcome.detail
-        else StoreResult(outcome.revision)
-    )
+    if not outcome.detail:
+        return StoreResult(outcome.revision)
+    return unpack_result(outcome.detail).accepted()
 
 
 def upper_bound(key: bytes, end: bytes) -> bytes:
-    """Return the `bound` with which `key` and `end` name the keys with key ≤ k < bound."""
-    return _AFTER_ALL_KEYS if end == TO_THE_END else end or key + b"\0"
+    """Return the exclusive upper bound of the range that etcd's `key` and `end` name."""
+    if end == TO_THE_END:
+        return _AFTER_ALL_KEYS
+    return end or key + b"\0"  # without an `end`, the range has only `key`
 
 
 def arranged(request: Select, items: Iterable[Item]) -> tuple[list[Item], bool]:
@@ -413,7 +419,7 @@ def arranged(request: Select, items: Iterable[Item]) -> tuple[list[Item], bool]:
         )
         items = sorted(wanted, key=operator.attrgetter(request.sort_by), reverse=request.descending)
     rest = iter(items)
-    first = islice(rest, min(request.limit, 1 << 62)) if request.limit > 0 else rest
+    first = islice(rest, min(request.limit, _ISLICE_MAX)) if request.limit > 0 else rest
     found = list(map(without_value, first) if request.keys_only else first)
     return found, next(rest, None) is not None
 
@@ -438,7 +444,7 @@ def needs_space(request: Write) -> bool:
 
 
 def check_step(step: Step | Compare, depth: int = 0) -> None:
-    """Raise `RefusedError` or ValueError for what is wrong in any state."""
+    """Make the checks of a step that do not depend on the state. Raises `RefusedError` or ValueError."""
     if isinstance(step, Txn):
         for part in (step.compares, step.then, step.otherwise):
             if len(part) > OPERATIONS_MAX or depth == DEPTH_MAX:
@@ -464,7 +470,8 @@ def check_step(step: Step | Compare, depth: int = 0) -> None:
 
 def count_writes(txn: Txn) -> int:
     """Return how many keys a checked transaction may put, plus how many deletes it has."""
-    return sum(map(len, _written([txn])))
+    puts, deletes = _written([txn])
+    return len(puts) + len(deletes)
 
 
 def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes]]]:
@@ -475,20 +482,25 @@ def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes
     transaction may delete what an earlier nested transaction has put.
     """
     puts = [step.key for step in steps if isinstance(step, Put)]
-    own = [(step.key, step.end or step.key + b"\0") for step in steps if isinstance(step, Delete)]
-    ranges = list(own)
+    direct_deletes = [
+        (step.key, step.end or step.key + b"\0") for step in steps if isinstance(step, Delete)
+    ]
+    deletes = list(direct_deletes)
+    # Backwards, so that a nested delete is not checked against the puts of earlier nested transactions.
     for step in reversed(steps):
         if isinstance(step, Txn):
-            then, otherwise = _written(step.then), _written(step.otherwise)
-            _check_apart(puts, then[1] + otherwise[1])
-            puts += then[0] | otherwise[0]
-            ranges += then[1] + otherwise[1]
-            if len(puts) + len(ranges) > WRITES_MAX:
+            then_puts, then_deletes = _written(step.then)
+            else_puts, else_deletes = _written(step.otherwise)
+            _check_apart(puts, then_deletes + else_deletes)
+            puts += then_puts | else_puts  # only one branch runs, so both may put the same key
+            deletes += then_deletes + else_deletes
+            if len(puts) + len(deletes) > WRITES_MAX:
                 raise RefusedError(Why.TOO_MANY)
-    _check_apart(puts, own)
-    if len(distinct := set(puts)) < len(puts):
+    _check_apart(puts, direct_deletes)
+    distinct_puts = set(puts)
+    if len(distinct_puts) < len(puts):
         raise RefusedError(Why.DUPLICATE_KEY)
-    return distinct, ranges
+    return distinct_puts, deletes
 
 
 def _check_apart(keys: list[bytes], ranges: list[tuple[bytes, bytes]]) -> None:
@@ -500,4 +512,5 @@ def _check_apart(keys: list[bytes], ranges: list[tuple[bytes, bytes]]) -> None:
 
 
 def _is_within(number: int, low: int, high: int) -> bool:
+    """Tell whether low ≤ number ≤ high. A `high` of 0 means no upper bound."""
     return low <= number <= (high or number)

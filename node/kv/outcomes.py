@@ -48,6 +48,7 @@ class Outcomes(Sequence[Outcome]):
     def __init__(self, outcomes: Iterable[Outcome] = ()) -> None:
         self._parts: list[Outcome | OkRun] = []
         self._starts: list[int] = []
+        """The position of the first outcome of each part."""
         self._length = 0
         for outcome in outcomes:
             self.add(outcome)
@@ -55,9 +56,13 @@ class Outcomes(Sequence[Outcome]):
     @classmethod
     def of_run(cls, revision: int, count: int) -> Outcomes:
         """Return `count` > 0 outcomes that are OK and have consecutive revisions."""
-        made = cls.__new__(cls)
-        made._parts, made._starts, made._length = [OkRun(revision, count)], [0], count
-        return made
+        outcomes = cls.__new__(
+            cls
+        )  # every reply takes this path, so it saves the call of `__init__`
+        outcomes._parts = [OkRun(revision, count)]
+        outcomes._starts = [0]
+        outcomes._length = count
+        return outcomes
 
     def add(self, outcome: Outcome) -> None:
         """Append one outcome."""
@@ -88,7 +93,7 @@ class Outcomes(Sequence[Outcome]):
         return None
 
     def places_of(self, code: int) -> list[int]:
-        """Return the positions of the outcomes with a code other than OK."""
+        """Return the positions of the outcomes that have `code`, which must not be OK."""
         parts = zip(self._starts, self._parts, strict=True)
         return [place for place, part in parts if type(part) is Outcome and part.code == code]
 
@@ -108,10 +113,12 @@ class Outcomes(Sequence[Outcome]):
         return self._cut(start, stop)
 
     def _cut(self, start: int, stop: int) -> Outcomes:
+        """Copy the outcomes from `start` to `stop`, part by part."""
         cut = Outcomes()
         place = bisect_right(self._starts, start) - 1
         while start < stop:
-            part, offset = self._parts[place], start - self._starts[place]
+            part = self._parts[place]
+            offset = start - self._starts[place]
             if type(part) is OkRun:
                 count = min(part.count - offset, stop - start)
                 cut.add_run(part.revision + offset, count)
@@ -143,10 +150,8 @@ class Outcomes(Sequence[Outcome]):
             raise IndexError(f"outcome {place} is out of range; there are {self._length} outcomes")
         found = bisect_right(self._starts, position) - 1
         part = self._parts[found]
-        return part[position - self._starts[found]] if type(part) is OkRun else self._one(found)
-
-    def _one(self, found: int) -> Outcome:
-        part = self._parts[found]
+        if type(part) is OkRun:
+            return part[position - self._starts[found]]
         assert type(part) is Outcome
         return part
 

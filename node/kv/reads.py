@@ -48,9 +48,11 @@ class Watchers:
             self._recent[query.reader] = query.watchers
 
     def count(self, now: int) -> int:
-        """Return the watchers that have asked in the last two or three seconds."""
+        """Return the number of watchers whose clients have asked in this period or the one before it."""
         if now >= self._forget_at:
-            self._earlier, self._recent, self._forget_at = self._recent, {}, now + _COUNTED_NS
+            self._earlier = self._recent
+            self._recent = {}
+            self._forget_at = now + _COUNTED_NS
         return sum((self._earlier | self._recent).values())
 
 
@@ -68,13 +70,7 @@ def answer_read(state: State, query: Read) -> StoreResult:
                 is_newer = state.access.version > known
                 return StoreResult(state.revision, access=state.access if is_newer else None)
             case ReadSummary():
-                leases = sorted(state.leases) if query.leases else []
-                if query.by_expiry:
-                    leases.sort(key=lambda lease: state.leases[lease].deadline_ms)
-                return StoreResult(
-                    state.revision, oldest=state.history.oldest, leases=leases, alarms=state.alarms,
-                    item_bytes=state.item_bytes, applied=state.index,
-                )  # fmt: skip
+                return _summary(state, query)
     except RefusedError as error:
         return StoreResult(state.revision, refused=error.why, oldest=error.oldest)
 
@@ -96,7 +92,23 @@ def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
     return items, b""
 
 
+def _summary(state: State, query: ReadSummary) -> StoreResult:
+    """Return the totals of the map, and the ids of its leases if the query asks for them."""
+    leases = sorted(state.leases) if query.leases else []
+    if query.by_expiry:
+        leases.sort(key=lambda lease: state.leases[lease].deadline_ms)
+    return StoreResult(
+        state.revision,
+        oldest=state.history.oldest,
+        leases=leases,
+        alarms=state.alarms,
+        item_bytes=state.item_bytes,
+        applied=state.index,
+    )
+
+
 def _page(state: State, query: ReadPage) -> StoreResult:
+    """Return the first page of a range, and the key at which the next page begins. Raises `RefusedError`."""
     state.require(query.revision, state.history.oldest if query.is_first else 0)
     rows = state.rows(query.key, query.end, query.revision)
     if isinstance(query, ReadUserPage):
@@ -109,16 +121,23 @@ def _page(state: State, query: ReadPage) -> StoreResult:
 
 
 def _events(state: State, query: ReadEvents) -> StoreResult:
+    """Return one page of the events in a range of keys. Raises `RefusedError` if they were compacted.
+
+    The result's `next_event` is the cursor for the next query: a revision, and how many of its events to skip.
+    """
     if query.revision < state.history.watched_from:
         raise RefusedError(Why.COMPACTED, state.history.oldest)
-    revision, skip, size = query.revision, query.skip, 0
+    revision = query.revision
+    skip = query.skip
+    size = 0
     if revision > state.revision:
         return StoreResult(state.revision, next_event=(revision, skip))
     events: list[KeyEvent] = []
     bound = upper_bound(query.key, query.end)
     for count, event in enumerate(state.history.since(revision, skip)):
         if event.item.mod_revision != revision:
-            revision, skip = event.item.mod_revision, 0
+            revision = event.item.mod_revision
+            skip = 0
         if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
             return StoreResult(state.revision, events=events, next_event=(revision, skip))
         skip += 1
@@ -129,6 +148,7 @@ def _events(state: State, query: ReadEvents) -> StoreResult:
 
 
 def _proof(state: State, query: ReadProof) -> StoreResult:
+    """Return the ledger's proof for a key. Raises `RefusedError` with any other engine."""
     ledger = state.engine.inner if isinstance(state.engine, Encoded) else None
     if not isinstance(ledger, LedgerEngine):
         raise RefusedError(Why.NO_LEDGER)

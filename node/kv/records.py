@@ -45,7 +45,7 @@ class Page(Value, frozen=True, tag=2):
 
 
 class Lease(Value, frozen=True, tag=3):
-    """It ends when replicated time reaches `deadline_ms`."""
+    """A lease, which ends when replicated time reaches `deadline_ms`."""
 
     id: int
     ttl_s: int
@@ -53,7 +53,7 @@ class Lease(Value, frozen=True, tag=3):
 
 
 class Attached(Value, frozen=True, tag=4):
-    """Its key says everything."""
+    """Marks that a key belongs to a lease. The engine's key names both, so the record has no fields."""
 
 
 class SavedSession(Value, frozen=True, tag=5):
@@ -128,16 +128,16 @@ class Encoded(Engine[Any]):
         self.inner = engine
 
     def get(self, key: bytes) -> Record | None:
-        """See `Engine.get`."""
+        """Return the decoded record of a key; None if there is none."""
         packed = self.inner.get(key)
         return None if packed is None else unpack_record(packed)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Record]]:
-        """See `Engine.scan`."""
+        """Return the decoded records with start ≤ key < end, in order."""
         return ((key, unpack_record(packed)) for key, packed in self.inner.scan(start, end))
 
     def batch(self, changes: Iterable[Change[Record]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Encode the records, and write them atomically. None deletes a key."""
         packed = [(key, None if record is None else pack(record)) for key, record in changes]
         self.inner.batch(packed, time_ms)
 

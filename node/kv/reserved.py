@@ -18,10 +18,12 @@ _PATTERNS: Final = {
     b"/percolator/": rb"oracle\Z|(?:central|commit-wait|hlc|max-ts|snowflake)/",
 }
 """By prefix: how the rest of a reserved key begins."""
-_match: Final = re.compile(b"|".join(b"%b(?:%b)" % each for each in _PATTERNS.items())).match
+_match: Final = re.compile(b"|".join(b"%b(?:%b)" % pattern for pattern in _PATTERNS.items())).match
 find_reserved: Final = re.compile(
     b"/(?:%b)"
-    % b"|".join(b"(?<=%b)(?:%b)" % (x, rest.replace(rb"\Z", b"")) for x, rest in _PATTERNS.items())
+    % b"|".join(
+        b"(?<=%b)(?:%b)" % (prefix, rest.replace(rb"\Z", b"")) for prefix, rest in _PATTERNS.items()
+    )
 ).search
 """Finds the start of a reserved key anywhere in a buffer. It scans for the slash that ends each prefix."""
 RESERVED_BELOW: Final = b"0"

@@ -95,7 +95,7 @@ class Session:
         return REPLY_BYTES * self.kept + self.details
 
     def known(self, seq: int) -> Outcome | None:
-        """Return the outcome of a number; None if it is not kept."""
+        """Return the kept outcome of a sequence number; None if there is none."""
         if seq > self.newest:
             return None
         found = self._singles.get(seq)
@@ -116,15 +116,16 @@ class Session:
         self.details += len(outcome.detail)
 
     def keep_run(self, first: int, count: int, revision: int) -> None:
-        """Keep a run of outcomes. `first` must be above `newest`."""
+        """Keep OK outcomes for `count` sequence numbers from `first` on. Their revisions count up from `revision`."""
         assert first > self.newest, "each number is applied once"
         assert first >= self.floor, "a number below the floor is never applied"
         last = self._runs[-1] if self._runs else None
-        if last is not None and (last.end, last.revision + last.end - last.first) == (
-            first,
-            revision,
+        if (
+            last is not None
+            and last.end == first
+            and revision - last.revision == first - last.first
         ):
-            last.end += count
+            last.end += count  # both the sequence numbers and the revisions continue the last run
         else:
             self._runs.append(_Run(first, first + count, revision))
         self.newest = first + count - 1
@@ -143,35 +144,44 @@ class Session:
     def raise_floor(self, floor: int) -> int:
         """Drop the outcomes below `floor`. Return by how much `size` has shrunk."""
         assert floor >= self.floor, "a lower floor would let an old operation be applied again"
-        singles, runs = self._singles, self._runs
-        # If most of these numbers were never used, visit only the kept ones.
+        dropped = 0
+        dropped_detail_bytes = 0
+
+        singles = self._singles
+        # Visit the kept numbers or the numbers between the two floors, whichever are fewer.
         numbers = list(singles) if floor - self.floor > len(singles) else range(self.floor, floor)
-        dropped, details = 0, self.details
         for seq in numbers:
-            outcome = singles.pop(seq, None) if seq < floor else None
-            if outcome is not None:
+            if seq < floor and seq in singles:
                 dropped += 1
-                self.details -= len(outcome.detail)
-        gone = 0
+                dropped_detail_bytes += len(singles.pop(seq).detail)
+
+        runs = self._runs
+        whole_runs = 0
         for run in runs:
             if run.end > floor:
                 break
             dropped += run.end - run.first
-            gone += 1
-        del runs[:gone]
-        if runs and runs[0].first < floor:
-            cut = runs[0]
-            dropped += floor - cut.first
-            runs[0] = _Run(floor, cut.end, cut.revision + floor - cut.first)
+            whole_runs += 1
+        del runs[:whole_runs]
+        if runs and runs[0].first < floor:  # the new floor is inside this run
+            run = runs[0]
+            below_floor = floor - run.first
+            dropped += below_floor
+            runs[0] = _Run(floor, run.end, run.revision + below_floor)
+
         self.floor = floor
         self.kept -= dropped
+        self.details -= dropped_detail_bytes
         assert self.kept >= len(singles), "`kept` counts the singles and the runs"
-        return REPLY_BYTES * dropped + details - self.details
+        return REPLY_BYTES * dropped + dropped_detail_bytes
 
     def saved(self, number: int) -> SavedSession:
         """Return the record of this session."""
         runs = [(run.first, run.end, run.revision) for run in self._runs]
-        singles = [(seq, one.code, one.revision, one.detail) for seq, one in self._singles.items()]
+        singles = [
+            (seq, outcome.code, outcome.revision, outcome.detail)
+            for seq, outcome in self._singles.items()
+        ]
         return SavedSession(number, self.used, self.floor, self.newest, runs, singles)
 
     def numbers(self) -> list[int]:
@@ -242,19 +252,23 @@ class SessionTable:
         if write_id in clocks:
             return self._sessions[write_id] if clocks[write_id] == clock else None
         if len(clocks) >= SINGLE_WRITES_MAX:
-            earliest, its_id = min(zip(clocks.values(), clocks, strict=True))
-            if clock <= earliest:
+            earliest_clock, earliest_id = min(zip(clocks.values(), clocks, strict=True))
+            if clock <= earliest_clock:  # it may be a copy of a write that was evicted
                 return None
-            self.close(its_id)
-        session = self._sessions[write_id] = Session()
-        session.floor = clocks[write_id] = clock
+            self.close(earliest_id)
+        session = Session()
+        session.floor = clock
+        self._sessions[write_id] = session
+        clocks[write_id] = clock
         self._changed.add(write_id)
         return session
 
     def close(self, session_id: int) -> None:
         """Forget a session that exists."""
         session = self._sessions.pop(session_id)
-        self.size -= 0 if self._single_clocks.pop(session_id, 0) else session.size
+        single_write_clock = self._single_clocks.pop(session_id, 0)
+        if not single_write_clock:  # `size` does not count single writes
+            self.size -= session.size
         assert not self.size or len(self), "`size` is the sum over all sessions"
         if session_id in self._saved:
             self._changed.add(session_id)
@@ -273,10 +287,11 @@ class SessionTable:
         """Keep the outcome of a sequence number that is new and not below the floor."""
         session.keep(seq, outcome)
         self.size += REPLY_BYTES + len(outcome.detail)
-        bounds, kept = self._bounds, session.kept
-        # Drop an eighth at a time, so that the sort is rare.
-        if kept > bounds.replies_per_session:
-            self.acknowledge(session, session.numbers()[kept // 8] + 1)
+        bounds = self._bounds
+        # Over a limit of the session, drop an eighth at a time, so that sorting its numbers is rare.
+        if session.kept > bounds.replies_per_session:
+            last_dropped = session.numbers()[session.kept // 8]
+            self.acknowledge(session, last_dropped + 1)
         if session.details > bounds.details_per_session:
             self.size -= session.details
             session.forget_details(bounds.details_per_session * 7 // 8)
@@ -304,35 +319,46 @@ class SessionTable:
         self.size -= session.raise_floor(floor)
 
     def _evict(self) -> None:
+        """Close the least recently used session. Single writes have their own limit, so they stay."""
         self.close(next(number for number in self._sessions if number < SINGLE_ID_MIN))
 
     def take_changes(self) -> Iterator[tuple[int, SavedSession | None]]:
-        """Yield the sessions that have changed since the last call. None: it was closed."""
-        changed, self._changed = self._changed, set()
-        recent, used = [], 0
-        for number, session in reversed(self._sessions.items()):
-            if number not in changed:
+        """Yield the id and the record of each session that has changed since the last call. None: it was closed."""
+        changed = self._changed
+        self._changed = set()
+        # Each use moves a session to the end, so the changed ones are the last. Their `used` continues
+        # from the newest unchanged session, which lets `load` restore the order.
+        recent = []
+        used = 0
+        for session_id, session in reversed(self._sessions.items()):
+            if session_id not in changed:
                 used = session.used
                 break
-            recent.append((number, session))
-        for number, session in reversed(recent):
-            session.used = used = used + 1
-            changed.remove(number)
-            self._saved.add(number)
-            yield number, session.saved(number)
-        self._saved -= changed
-        yield from ((number, None) for number in sorted(changed))
+            recent.append((session_id, session))
+        for session_id, session in reversed(recent):
+            used += 1
+            session.used = used
+            changed.remove(session_id)
+            self._saved.add(session_id)
+            yield session_id, session.saved(session_id)
+        closed = changed  # what is left is no longer in the table
+        self._saved -= closed
+        for session_id in sorted(closed):
+            yield session_id, None
 
     def load(self, records: Iterable[SavedSession]) -> None:
         """Fill an empty table with the records from `take_changes`."""
         assert not self._sessions
         for saved in sorted(records, key=attrgetter("used")):
-            session = self._sessions[saved.id] = Session()
+            session = Session()
+            self._sessions[saved.id] = session
             for first, end, revision in saved.runs:
                 session.keep_run(first, end - first, revision)
             for seq, code, revision, detail in saved.singles:
                 session.keep(seq, Outcome(code, revision, detail))
-            session.used, session.floor, session.newest = saved.used, saved.floor, saved.newest
+            session.used = saved.used
+            session.floor = saved.floor
+            session.newest = saved.newest
             self._saved.add(saved.id)
             if saved.id >= SINGLE_ID_MIN:
                 self._single_clocks[saved.id] = saved.floor

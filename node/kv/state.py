@@ -60,8 +60,14 @@ Rows = Iterator[tuple[bytes, Any]]
 
 
 def without_reserved(rows: Rows, key: bytes, end: bytes) -> Rows:
-    """Blank the reserved keys of a range. Their rows stay, so that a reader still pauses in time."""
-    if not (may_include_reserved(key, upper_bound(key, end)) if end else is_reserved(key)):
+    """Hide raftdeck's reserved keys among the rows of a range.
+
+    Their rows stay, with None as the item, so that a reader still counts them and pauses in time.
+    """
+    may_have_reserved = (
+        may_include_reserved(key, upper_bound(key, end)) if end else is_reserved(key)
+    )
+    if not may_have_reserved:
         return rows
     return ((name, None if is_reserved(name[len(ITEMS) :]) else item) for name, item in rows)
 
@@ -82,8 +88,12 @@ class State:
         """Continue with what the engine holds."""
         head: Head = engine.get(HEAD) or Head()
         self.engine = engine
-        self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
-        self.revision, self.keys, self.item_bytes = head.revision, head.keys, head.item_bytes
+        self.index = head.index
+        self.term = head.term
+        self.time_ms = head.time_ms
+        self.revision = head.revision
+        self.keys = head.keys
+        self.item_bytes = head.item_bytes
         self.alarms = list(head.alarms)
         self.access: Access = engine.get(ACCESS) or Access()
         self.history = History(whole_table(engine, PAGES), head)
@@ -102,19 +112,31 @@ class State:
 
     def head(self) -> Head:
         """Return the record with which a later `State` continues."""
-        totals = self.index, self.term, self.time_ms, self.revision, self.keys, self.item_bytes
-        history = self.history
-        kept = history.kept_from, history.oldest, history.compacted_ms, history.bytes_max
-        return Head(*totals, *kept, list(self.alarms))
+        return Head(
+            index=self.index,
+            term=self.term,
+            time_ms=self.time_ms,
+            revision=self.revision,
+            keys=self.keys,
+            item_bytes=self.item_bytes,
+            kept_from=self.history.kept_from,
+            oldest=self.history.oldest,
+            compacted_ms=self.history.compacted_ms,
+            history_bytes_max=self.history.bytes_max,
+            alarms=list(self.alarms),
+        )
 
     def begin_batch(self, index: int, term: int, time_ms: int) -> None:
         """Begin the batch that ends at `index`."""
         assert not self.is_partial, "batches are applied one after the other"
-        self.index, self.term, self.time_ms = index, term, max(self.time_ms, time_ms)
-        self.is_partial, self.work = True, 0
+        self.index = index
+        self.term = term
+        self.time_ms = max(self.time_ms, time_ms)
+        self.is_partial = True
+        self.work = 0
 
     def must_pause(self, work: int) -> bool:
-        """Count some work. Tell whether the step is over."""
+        """Add `work` to this step's count. Return True if the step has reached STEP_WORK, so the caller should yield."""
         self.work += work
         if self.work < STEP_WORK:
             return False
@@ -128,11 +150,11 @@ class State:
         if self._event_bytes > self.history.bytes_max:
             self.history.lose(self.revision)
         elif self._events:
-            page = self.pending[numbered(PAGES, self.revision)] = Page(
-                self._events, self._event_bytes
-            )
+            page = Page(self._events, self._event_bytes)
+            self.pending[numbered(PAGES, self.revision)] = page
             self.history.add(page)
-        self._events, self._event_bytes = [], 0
+        self._events = []
+        self._event_bytes = 0
         for revision in self.history.trim(self.time_ms):
             self.pending[numbered(PAGES, revision)] = None
 
@@ -162,10 +184,14 @@ class State:
     def scan(self, key: bytes, end: bytes, revision: int = 0) -> Iterator[tuple[bytes, Item]]:
         """Return the items of a range as they were at a revision (0: now). Raises `RefusedError`."""
         rows = self.rows(key, end, revision)
-        return filter(itemgetter(1), rows) if revision > 0 or self.pending else rows
+        may_have_empty_rows = revision > 0 or self.pending
+        return filter(itemgetter(1), rows) if may_have_empty_rows else rows
 
     def rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
-        """Like `scan`, for a reader that pauses."""
+        """Return the rows of a range as they were at a revision (0: now). Raises `RefusedError`.
+
+        Unlike in `scan`, a row may have None as its item. So a reader can pause even among many deleted keys.
+        """
         bound = upper_bound(key, end)
         if revision > 0 and revision != self.revision:
             self.require(revision, self.history.kept_from)
@@ -176,7 +202,11 @@ class State:
         return iter([(ITEMS + key, item)] if item else [])
 
     def _past_rows(self, key: bytes, bound: bytes, revision: int) -> Rows:
-        """Undo the events after a revision, for one part of the range at a time."""
+        """Yield the rows with key ≤ k < bound as they were at `revision`.
+
+        Keys that have changed since then get their old items from the history. To limit the memory,
+        this handles one part of the range at a time.
+        """
         while key < bound:
             past, stop = self._changed_since(revision, key, bound)
             rows = self._rows(ITEMS + key, ITEMS + stop)
@@ -198,7 +228,7 @@ class State:
                 past.setdefault(event.item.key, event.previous)
                 if is_one_key:
                     break
-                if len(past) > 2 * UNDONE_KEYS:
+                if len(past) > 2 * UNDONE_KEYS:  # keep the first keys, and end the range after them
                     *first, bound = sorted(past)[: UNDONE_KEYS + 1]
                     past = {changed: past[changed] for changed in first}
         return {ITEMS + changed: past[changed] for changed in sorted(past)}, bound
@@ -218,16 +248,18 @@ class State:
     def put_run(
         self, keys: Sequence[bytes], values: Sequence[bytes], first: int, lease: int = 0
     ) -> None:
-        """Set keys at consecutive revisions. Every put of every replica passes this loop."""
+        """Set keys at consecutive revisions, from `first` on. Every put of every replica passes this loop."""
         assert self.revision <= first <= self.revision + 1, "revisions have no gaps"
-        pending, stored, note = self.pending, self.engine.get, self._events.append
+        pending = self.pending
+        get_stored = self.engine.get
+        add_event = self._events.append
         old_bytes = 0
-        room = self.history.bytes_max - self._event_bytes
+        history_room = self.history.bytes_max - self._event_bytes
         count = len(keys)
         revisions = range(first, first + count)
         for revision, key, value in zip(revisions, keys, values, strict=True):
             name = ITEMS + key
-            old = pending[name] if name in pending else stored(name)
+            old = pending[name] if name in pending else get_stored(name)
             if old is None:
                 item = Item(key, value, revision, revision, 1, lease)
                 self.keys += 1
@@ -240,9 +272,11 @@ class State:
             if lease:
                 pending[numbered(ATTACHED, lease) + key] = _ATTACHED
             pending[name] = item
-            if old_bytes < room:
-                note(KeyEvent(item, old))
-        key_bytes, new_bytes = sum(map(len, keys)), sum(map(len, values))
+            # Beyond the limit, `end_batch` drops all events. Until then they would keep old values in memory.
+            if old_bytes < history_room:
+                add_event(KeyEvent(item, old))
+        key_bytes = sum(map(len, keys))
+        new_bytes = sum(map(len, values))
         self.revision = revisions[-1]
         self.item_bytes += new_bytes - old_bytes
         self._event_bytes += EVENT_BYTES * count + 2 * key_bytes + new_bytes + old_bytes
@@ -261,29 +295,35 @@ class State:
         self.item_bytes -= len(key) + len(old.value)
         self._event_bytes += EVENT_BYTES + 2 * len(key) + len(old.value)
         if self._event_bytes <= self.history.bytes_max:
-            self._events.append(KeyEvent(Item(key, b"", 0, revision, 0), old))
+            tombstone = Item(key, b"", create_revision=0, mod_revision=revision, version=0)
+            self._events.append(KeyEvent(tombstone, old))
 
     def find_removal(self, rows: Rows) -> Steps[Removal]:
-        """Note the keys in some rows for `remove_all`. This changes nothing, and keeps no value."""
+        """Collect the names and total sizes of the keys in `rows`, for `remove_all`. This changes nothing."""
         names: list[bytes] = []
-        value_bytes = name_bytes = leases = 0
+        key_bytes = 0
+        value_bytes = 0
+        has_leases = False
         while True:
-            first, before, count = len(names), value_bytes, 0
-            for count, (name, old) in enumerate(islice(rows, _FOUND_AT_ONCE), 1):  # noqa: B007
-                if old is not None:
+            rows_read = 0
+            value_bytes_before = value_bytes
+            for name, item in islice(rows, _FOUND_AT_ONCE):
+                rows_read += 1
+                if item is not None:
                     names.append(name)
-                    value_bytes += len(old.value)
-                    leases |= old.lease
-            name_bytes += sum(map(len, names[first:]))
-            if self.must_pause(count + (value_bytes - before) // KIB):
+                    key_bytes += len(item.key)
+                    value_bytes += len(item.value)
+                    if item.lease:
+                        has_leases = True
+            if self.must_pause(rows_read + (value_bytes - value_bytes_before) // KIB):
                 yield
-            if count < _FOUND_AT_ONCE:
-                key_bytes = name_bytes - len(ITEMS) * len(names)
-                return Removal(names, key_bytes, value_bytes, has_leases=bool(leases))
+            if rows_read < _FOUND_AT_ONCE:
+                return Removal(names, key_bytes, value_bytes, has_leases)
 
     def remove_all(self, removal: Removal, revision: int) -> Steps[None]:
         """Delete the keys of a removal. None of them has changed since it was found."""
-        names, item_bytes = removal.names, removal.key_bytes + removal.value_bytes
+        names = removal.names
+        item_bytes = removal.key_bytes + removal.value_bytes
         event_bytes = EVENT_BYTES * len(names) + removal.key_bytes + item_bytes
         if removal.has_leases or self._event_bytes + event_bytes <= self.history.bytes_max:
             for name in names:
@@ -293,7 +333,9 @@ class State:
         # The history will lose these events, so the old items need not be read again.
         for first in range(0, len(names), STEP_WORK):
             part = names[first : first + STEP_WORK]
-            if isinstance(self.engine, MemoryEngine):  # no crash can expose a part of the batch
+            if isinstance(self.engine, MemoryEngine):
+                # A crash loses this engine entirely, so it may take a part of the batch early.
+                # Pending puts of these keys must not bring them back at the commit.
                 self.engine.batch(zip(part, repeat(None)))
                 self.pending.update(dict.fromkeys(self.pending.keys() & part))
             else:
@@ -306,13 +348,14 @@ class State:
         self._event_bytes += event_bytes
 
     def _remove_and_count(self, key: bytes, revision: int) -> bool:
-        """Delete a key that exists. Tell whether the step is over."""
+        """Delete a key that exists, and count the work. Return True if the caller should pause."""
         before = self.item_bytes
         self.remove(key, revision)
         assert self.item_bytes < before, "the key exists"
         return self.must_pause(1 + (before - self.item_bytes) // KIB)
 
     def _rows(self, start: bytes, end: bytes) -> Rows:
+        """Return the engine's rows with start ≤ name < end, as they are after the pending changes."""
         self.work += len(self.pending) // SKIPPED_PER_WORK
         return overlaid(self.engine.scan(start, end), self.pending, start, end)
 
@@ -328,13 +371,14 @@ class State:
     def renew(self, number: int, ttl_s: int) -> None:
         """Create a lease, or give it its whole time again."""
         lease = Lease(number, ttl_s, self.time_ms + 1000 * ttl_s)
-        self.leases[number] = self.pending[numbered(LEASES, number)] = lease
+        self.leases[number] = lease
+        self.pending[numbered(LEASES, number)] = lease
         heapq.heappush(self._deadlines, (lease.deadline_ms, number))
         if len(self._deadlines) > 2 * len(self.leases):
             self._sort_deadlines()
 
     def renew_all(self) -> Steps[None]:
-        """Give every lease its whole time again, unless its time is over and only `expire` is behind."""
+        """Give every lease its whole time again. A lease that is already past its deadline is left for `expire`."""
         for number in sorted(self.leases):  # a ledger depends on the order of the changes
             lease = self.leases[number]
             if self.time_ms < lease.deadline_ms < self.time_ms + 1000 * lease.ttl_s:
@@ -383,4 +427,5 @@ class State:
             yield from self.revoke(lease.id)
 
     def _sort_deadlines(self) -> None:
+        """Rebuild the heap of deadlines, without those that were renewed or revoked."""
         self._deadlines = sorted((lease.deadline_ms, lease.id) for lease in self.leases.values())

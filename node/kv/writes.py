@@ -54,6 +54,7 @@ writes has this extra allowance for that: 4,096 deletes need 4,096² / 2 / 16, a
 one must not have it, because logs of earlier versions hold such transactions, and only such.
 
 These five decide which transactions are refused. A change would replay stored logs differently."""
+_LEASE_ID_STEP: Final = 1 << 42
 _MISSING: Final = Item(b"", b"", 0, 0, 0)
 
 
@@ -69,14 +70,15 @@ def apply_write(
         if state.alarms and scope is not Scope.INTERNAL and needs_space(request):
             raise RefusedError(Why.NO_SPACE if state.alarms[0].kind == "NOSPACE" else Why.CORRUPT)
         if isinstance(request, Step):
-            packed = pack((yield from transaction.run(request)))
+            result = yield from transaction.run(request)
         elif isinstance(request, TimeToLive):
-            packed = pack((yield from _time_to_live(state, request, bytes_max)))
+            result = yield from _time_to_live(state, request, bytes_max)
         elif isinstance(request, Revoke):
             yield from state.revoke(state.lease(request.lease).id)
             return pack(StoreResult(state.revision))
         else:
             return pack(_administer(state, request, new_lease))
+        packed = pack(result)
         if len(packed) > bytes_max:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     except RefusedError as error:
@@ -86,14 +88,17 @@ def apply_write(
 
 
 def _allowance(request: Write) -> int:
-    if not isinstance(request, Txn) or Txn not in map(type, (*request.then, *request.otherwise)):
+    """Return the extra work that a request may do. Only a nested transaction with many writes gets any (`_WIDE_WORK`)."""
+    if not isinstance(request, Txn):
         return 0
-    return _WIDE_WORK if count_writes(request) > _WIDE_WRITES else 0
+    is_nested = Txn in map(type, (*request.then, *request.otherwise))
+    return _WIDE_WORK if is_nested and count_writes(request) > _WIDE_WRITES else 0
 
 
 def _administer(
     state: State, request: Compact | Grant | KeepAlive | Alarm | Access, new_lease: int
 ) -> StoreResult:
+    """Apply a request that changes no key. Raises `RefusedError`."""
     match request:
         case Grant():
             return _grant(state, request, new_lease)
@@ -101,39 +106,57 @@ def _administer(
             state.renew(lease, state.lease(lease).ttl_s)
             return _describe(state, lease, [])
         case Compact(revision):
-            history = state.history
-            if revision > state.revision:
-                raise RefusedError(Why.FUTURE)
-            if revision < history.oldest or 0 < revision == history.oldest:
-                raise RefusedError(Why.COMPACTED, history.oldest)
-            history.oldest, history.compacted_ms = revision, state.time_ms
-        case Access(version) if version == state.access.version + 1:
-            state.access = state.pending[ACCESS] = request
+            return _compact(state, revision)
+        case Access(version):
+            if version != state.access.version + 1:
+                return StoreResult(state.revision, succeeded=False)
+            state.access = request
+            state.pending[ACCESS] = request
             return StoreResult(state.revision, succeeded=True)
         case Alarm():
-            alarm = replace(request, raised=True)
-            others = [one for one in state.alarms if one != alarm]
-            is_named = request.raised or alarm in state.alarms
-            state.alarms = [*others, alarm][-ALARMS_MAX:] if request.raised else others
-            return StoreResult(state.revision, alarms=[alarm] if is_named else ())
+            return _set_alarm(state, request)
+
+
+def _compact(state: State, revision: int) -> StoreResult:
+    """Make `revision` the oldest one that can be read. `History.trim` removes the earlier events later."""
+    history = state.history
+    if revision > state.revision:
+        raise RefusedError(Why.FUTURE)
+    is_repeated = revision > 0 and revision == history.oldest
+    if revision < history.oldest or is_repeated:
+        raise RefusedError(Why.COMPACTED, history.oldest)
+    history.oldest = revision
+    history.compacted_ms = state.time_ms
     return StoreResult(state.revision)
 
 
+def _set_alarm(state: State, request: Alarm) -> StoreResult:
+    """Raise or clear an alarm. The result lists the alarm, unless the request clears one that was not raised."""
+    alarm = replace(request, raised=True)
+    was_raised = alarm in state.alarms
+    others = [other for other in state.alarms if other != alarm]
+    state.alarms = [*others, alarm][-ALARMS_MAX:] if request.raised else others
+    return StoreResult(state.revision, alarms=[alarm] if request.raised or was_raised else ())
+
+
 def _grant(state: State, request: Grant, new_lease: int) -> StoreResult:
+    """Create a lease, with the id `new_lease` unless the client has chosen one. Raises `RefusedError`."""
     if request.ttl_s > TTL_S_MAX:
         raise RefusedError(Why.TTL_TOO_LARGE)
     if request.lease in state.leases:
         raise RefusedError(Why.LEASE_EXISTS)
     if len(state.leases) >= LEASES_MAX:
         raise RefusedError(Why.NO_SPACE)
-    number = request.lease or new_lease  # no id comes twice, so a late renewal finds nothing
-    while number in state.leases:
-        number += 1 << 42
+    # `new_lease` never repeats, so a late renewal of an ended lease cannot renew this one.
+    number = request.lease or new_lease
+    while number in state.leases:  # a client has chosen the same id for another lease
+        number += _LEASE_ID_STEP
     state.renew(number, max(request.ttl_s, TTL_S_MIN))
     return _describe(state, number, [])
 
 
 def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[StoreResult]:
+    """Report the remaining time of a lease, and its keys if the request asks for them. Raises `RefusedError`."""
     lease = state.lease(request.lease)
     keys = (yield from state.keys_of(lease.id)) if request.keys else []
     if sum(map(len, keys)) > bytes_max:
@@ -150,6 +173,7 @@ def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[St
 
 
 def _describe(state: State, number: int, items: list[Item]) -> StoreResult:
+    """Return the result that describes a lease: its id, its whole and remaining time, and `items`."""
     lease = state.lease(number)
     left_s = (lease.deadline_ms - state.time_ms) // 1000
     return StoreResult(state.revision, items, lease=lease.id, ttl_s=lease.ttl_s, left_s=left_s)
@@ -188,11 +212,16 @@ class _Transaction:
             case Select():
                 return (yield from self._select(step))
             case Txn(compares, then, otherwise):
-                succeeded, results = True, []
+                succeeded = True
                 for compare in compares:
-                    succeeded = succeeded and (yield from self._holds(compare))
-                for inner in then if succeeded else otherwise:
-                    results.append((yield from self.run(inner)))
+                    succeeded = yield from self._holds(compare)
+                    if not succeeded:
+                        break
+                branch = then if succeeded else otherwise
+                results = []
+                for inner in branch:
+                    result = yield from self.run(inner)
+                    results.append(result)
                 return StoreResult(self._revision, succeeded=succeeded, results=results)
 
     def commit(self) -> Steps[None]:
@@ -207,33 +236,39 @@ class _Transaction:
 
     @property
     def _revision(self) -> int:
-        return self._state.revision + bool(self._writes)
+        """The revision of the map after the steps so far. All writes share one new revision."""
+        return self._state.revision + (1 if self._writes else 0)
 
     def _put(self, step: Put) -> StoreResult:
-        old, revision = self._state.get(step.key), self._state.revision + 1
+        """Check a put, and queue its new item for `commit`. Raises `RefusedError`."""
+        revision = self._state.revision + 1
+        old = self._state.get(step.key)
         is_covered = self._deleted_from and step.key >= self._deleted_from
         if is_covered and not (self._spares_reserved and is_reserved(step.key)):
-            old = None
+            old = None  # an earlier step of this transaction has deleted it
         if old is None and (step.keep_value or step.keep_lease):
             raise RefusedError(Why.KEY_NOT_FOUND)
         if step.lease:
-            self._state.lease(step.lease)
+            self._state.lease(step.lease)  # raises if there is no such lease
         base = old or _MISSING
         if step.previous or step.keep_value:
             self._charge(len(base.value) // KIB)
         item = Item(
-            step.key,
-            base.value if step.keep_value else step.value,
-            base.create_revision or revision,
-            revision,
-            base.version + 1,
-            base.lease if step.keep_lease else step.lease,
+            key=step.key,
+            value=base.value if step.keep_value else step.value,
+            create_revision=base.create_revision or revision,
+            mod_revision=revision,
+            version=base.version + 1,
+            lease=base.lease if step.keep_lease else step.lease,
         )
         self._writes.append(item)
         return StoreResult(revision, [old] if old and step.previous else ())
 
     def _delete(self, step: Delete) -> Steps[StoreResult]:
-        """A delete may remove any number of keys. Without `previous`, it keeps none of their values."""
+        """Find the keys of a delete, and queue their removal for `commit`.
+
+        There may be any number of keys, so their values are kept only if the step asks for `previous`.
+        """
         items = (yield from self._read(self._deletable(step))) if step.previous else ()
         removal = yield from self._state.find_removal(self._deletable(step))
         if removal.names:
@@ -243,15 +278,18 @@ class _Transaction:
         return StoreResult(self._revision, items, len(removal.names))
 
     def _deletable(self, step: Delete) -> Rows:
+        """Return the rows of a delete's range, without the reserved keys that the request's scope protects."""
         rows = self._rows(step.key, step.end)
         if step.end and self._spares_reserved:
             return without_reserved(rows, step.key, step.end)
         return self._visible(rows, step)
 
     def _visible(self, rows: Rows, step: Select | Delete | Compare) -> Rows:
+        """Hide the reserved keys among a step's rows, if the request's scope must not see them."""
         return without_reserved(rows, step.key, step.end) if self._hides_reserved else rows
 
     def _select(self, step: Select) -> Steps[StoreResult]:
+        """Read a range, and filter, sort and limit its items as the step asks."""
         rows = self._rows(step.key, step.end, step.revision)
         found = yield from self._read(self._visible(rows, step))
         if step.sort_by == "value":  # views have no order
@@ -260,31 +298,41 @@ class _Transaction:
         return StoreResult(self._revision, items, len(found), more)
 
     def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
+        """Return the rows of a range at a past revision, or (0) as the earlier steps have left them."""
         state = self._state
         if revision > 0:
             state.require(revision, state.history.oldest)
-            self._charge(sum(1 for _ in state.history.since(revision + 1)) // _EVENTS_PER_WORK)
+            events_to_undo = sum(1 for _ in state.history.since(revision + 1))
+            self._charge(events_to_undo // _EVENTS_PER_WORK)
             return state.rows(key, end, revision)
-        changed = sum(
-            len(new.names) if isinstance(new, Removal) else 1
-            for new in self._writes[self._merged :]
+        self._charge_for_changes()
+        self._merge_writes()
+        rows = state.rows(key, end)
+        return overlaid(rows, self._changes, ITEMS + key, ITEMS + upper_bound(key, end))
+
+    def _charge_for_changes(self) -> None:
+        """Count the work of a read that passes the changes of all earlier steps. The allowance pays first."""
+        unmerged = sum(
+            len(write.names) if isinstance(write, Removal) else 1
+            for write in self._writes[self._merged :]
         )
-        work = (len(self._changes) + changed) // _EVENTS_PER_WORK
+        work = (len(self._changes) + unmerged) // _EVENTS_PER_WORK
         free = min(work, self._allowance)
         self._allowance -= free
         self._state.work += free
         self._charge(work - free)
+
+    def _merge_writes(self) -> None:
+        """Add the writes that were queued since the last call to `_changes`."""
         for write in self._writes[self._merged :]:
             if isinstance(write, Removal):
                 self._changes |= dict.fromkeys(write.names)
             else:
                 self._changes[ITEMS + write.key] = write
         self._merged = len(self._writes)
-        return overlaid(
-            state.rows(key, end), self._changes, ITEMS + key, ITEMS + upper_bound(key, end)
-        )
 
     def _read(self, rows: Rows) -> Steps[list[Item]]:
+        """Collect the items in `rows`, and count each one as work."""
         items = []
         for _, item in rows:
             self._charge_row(item)
@@ -295,17 +343,20 @@ class _Transaction:
         return items
 
     def _charge_row(self, item: Item | None) -> None:
+        """Count the work of reading an item: 1, and 1 more per KiB."""
         if item is not None:
             self._charge(1 + (len(item.key) + len(item.value)) // KIB)
 
     def _charge(self, work: int) -> None:
+        """Count work towards the next pause, and refuse the transaction once it exceeds WORK_MAX."""
         self._work += work
         if self._work > WORK_MAX:
             raise RefusedError(Why.TOO_MUCH_WORK)
         self._state.work += work
 
     def _holds(self, compare: Compare) -> Steps[bool]:
-        holds = compare.holds_for(None)
+        """Tell whether every key in a compare's range meets the condition, in the state before the transaction."""
+        holds = compare.holds_for(None)  # the answer if the range has no keys
         self._charge(_STEP_WORK)
         for _, item in self._visible(self._state.rows(compare.key, compare.end), compare):
             self._charge_row(item)

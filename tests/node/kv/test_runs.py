@@ -32,9 +32,9 @@ class Plain(KeyValueMachine):
     __slots__ = ()
 
     def _apply_puts(
-        self, source: bytes, place: tuple[tuple[int, ...], int, int], outcomes: Outcomes
+        self, source: bytes, lengths: tuple[int, ...], first: int, start: int, outcomes: Outcomes
     ) -> tuple[int, int]:
-        return 0, place[2]
+        return 0, start
 
 
 class Pair:
