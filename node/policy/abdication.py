@@ -28,41 +28,56 @@ end in the same way, before a request completes."""
 
 
 def check(state: PolicyState, now: int) -> None:
-    """Begin a silence if the leader has been in the way for a whole pause. Call this before each quorum check."""
-    core, tenure = state.core, state.tenure
+    """Let the leader fall silent if it has blocked the others for enough quorum checks. Call this before each check."""
+    core = state.core
+    tenure = state.tenure
     if not _is_in_the_way(state, now):
-        tenure.checks_in_the_way = tenure.silences = 0
+        tenure.checks_in_the_way = 0
+        tenure.silences = 0
         return
     tenure.checks_in_the_way += 1
-    pause = _PAUSES[min(tenure.silences, len(_PAUSES) - 1)]
-    if tenure.checks_in_the_way >= max(pause, _SLOW_PAUSE if state.was_silence_needless else 0):
-        tenure.checks_in_the_way, tenure.silences = 0, tenure.silences + 1
+    checks_needed = _PAUSES[min(tenure.silences, len(_PAUSES) - 1)]
+    if state.was_silence_needless:
+        checks_needed = max(checks_needed, _SLOW_PAUSE)
+    if tenure.checks_in_the_way >= checks_needed:
+        tenure.checks_in_the_way = 0
+        tenure.silences += 1
         state.commit_at_silence = core.commit
         core.fall_silent(now + _SILENT_TIMEOUTS * core.timeouts.high)
 
 
 def is_silent(state: PolicyState, now: int) -> bool:
-    """Tell whether the leader stands aside, and note if an entry has committed all the same."""
+    """Tell whether the leader is in a silence.
+
+    If an entry has committed during it, the quorum was only slow. Remember that, so that `check` waits longer.
+    """
     if now >= state.tenure.leadership.silent_until:
         return False
-    state.was_silence_needless |= state.core.commit > state.commit_at_silence
+    if state.core.commit > state.commit_at_silence:
+        state.was_silence_needless = True
     return True
 
 
 def _is_in_the_way(state: PolicyState, now: int) -> bool:
-    """Tell whether we cannot serve, while our followers might with the voters that we do not reach."""
-    core, tenure = state.core, state.tenure
-    progress = tenure.leadership.progress
-    silent = {node for node, its in progress.items() if its.silent_checks or not its.is_fed}
-    membership, own = core.membership, core.config.node
-    if not (
-        silent and core.config.pre_vote and is_quorum(membership, {own, *tenure.peers} - silent)
-    ):
+    """Tell whether this leader cannot commit, while its followers and the voters that it cannot reach might."""
+    core = state.core
+    tenure = state.tenure
+    membership = core.membership
+    unreached = {
+        node
+        for node, progress in tenure.leadership.progress.items()
+        if progress.silent_checks or not progress.is_fed
+    }
+    if not unreached or not core.config.pre_vote:
         return False
-    working = tenure.working() - silent
-    able = {node for node in working if not tenure.peers[node].is_full}
-    if is_quorum(membership, able) or not is_quorum(membership, able | silent):
-        return False
+    if not is_quorum(membership, {core.config.node, *tenure.peers} - unreached):
+        return False  # the quorum check makes the leader step down anyway
+    working = tenure.working() - unreached
+    writable = {node for node in working if not tenure.peers[node].is_full}
+    if is_quorum(membership, writable):
+        return False  # the reachable followers can commit without our disk
+    if not is_quorum(membership, writable | unreached):
+        return False  # the other nodes could not commit without us either
     if core.disk_full or tenure.leadership.stalled_at(now - STUCK_CHECKS * core.timeouts.high):
         return True
-    return not is_quorum(membership, {*working, own})
+    return not is_quorum(membership, {*working, core.config.node})

@@ -18,39 +18,65 @@ from node.raft.types import FOREVER, NodeId
 
 
 def check(state: PolicyState, now: int) -> None:
-    """Compare our disk with the others. Call this with every heartbeat."""
-    core, tenure = state.core, state.tenure
-    is_only_full = core.disk_full and is_quorum(core.membership, _roomy(state))
-    tenure.only_full_at = min(tenure.only_full_at, now) if is_only_full else FOREVER
-    unsynced = tenure.leadership.unsynced
-    wanted = unsynced[0][0] if unsynced else FOREVER
-    if stalled := tenure.leadership.stalled_at(now - core.timeouts.high):
-        due = now - (now - unsynced[0][1]) // 4
-        wanted = max(index for index, asked_at in unsynced if asked_at <= due)
-    holders = [node for node, its in tenure.leadership.progress.items() if its.match >= wanted]
-    if not is_quorum(core.membership, holders):
-        tenure.level_at = now
-        if stalled and stalled > state.stall_counted:
-            state.stall_counted = stalled
-            state.shared_stalls += 1
+    """Compare the leader's disk with those of its followers. Call this with every heartbeat."""
+    _compare_space(state, now)
+    _compare_speed(state, now)
+
+
+def _compare_space(state: PolicyState, now: int) -> None:
+    """Track since when our disk is full while a quorum of the followers has space."""
+    core = state.core
+    tenure = state.tenure
+    if core.disk_full and is_quorum(core.membership, _voters_with_space(state)):
+        tenure.only_full_at = min(tenure.only_full_at, now)
+    else:
+        tenure.only_full_at = FOREVER
+
+
+def _compare_speed(state: PolicyState, now: int) -> None:
+    """Set `level_at` to now, unless a quorum of the followers has stored what our disk still lacks."""
+    core = state.core
+    leadership = state.tenure.leadership
+    stalled_index = leadership.stalled_at(now - core.timeouts.high)
+    wanted = FOREVER
+    if leadership.unsynced:
+        wanted, oldest_asked_at = leadership.unsynced[0]
+        if stalled_index:
+            # The followers may have stalled a few entries later. So they count as faster only if they
+            # also have every write that has been waiting a quarter as long as our oldest one.
+            asked_until = now - (now - oldest_asked_at) // 4
+            wanted = max(index for index, at in leadership.unsynced if at <= asked_until)
+    faster = [node for node, progress in leadership.progress.items() if progress.match >= wanted]
+    if is_quorum(core.membership, faster):
+        return
+    state.tenure.level_at = now
+    if stalled_index and stalled_index > state.stall_counted:
+        state.stall_counted = stalled_index
+        state.shared_stalls += 1
 
 
 def next_leader_of_stalled(state: PolicyState, now: int) -> NodeId | None:
-    """Our disk has stalled, and a quorum of other disks has not."""
-    core, tenure = state.core, state.tenure
+    """Return a successor if our disk has stalled and a quorum of the other disks has not; else None."""
+    core = state.core
+    tenure = state.tenure
     is_behind = now - tenure.level_at >= core.timeouts.high + core.queue_ns
-    if not (is_behind and tenure.leadership.stalled_at(now - core.timeouts.high)):
-        return None
-    return successor.best(state, heard_voters(core, now))
+    if is_behind and tenure.leadership.stalled_at(now - core.timeouts.high):
+        return successor.best(state, heard_voters(core, now))
+    return None
 
 
 def next_leader_of_full(state: PolicyState, now: int) -> NodeId | None:
-    """Our disk is full, and a quorum of other disks has space."""
+    """Return a successor if our disk is full and a quorum of the other disks has space; else None."""
     if now - state.tenure.only_full_at < state.core.timeouts.high:
         return None
-    return successor.best(state, _roomy(state))
+    return successor.best(state, _voters_with_space(state))
 
 
-def _roomy(state: PolicyState) -> list[NodeId]:
-    voters, peers = state.core.membership.voters, state.tenure.peers
-    return [x for x in voters if x in peers and peers[x].progress.answers and not peers[x].is_full]
+def _voters_with_space(state: PolicyState) -> list[NodeId]:
+    """Return the other voters that answer and have disk space."""
+    peers = state.tenure.peers
+    return [
+        node
+        for node in state.core.membership.voters
+        if node in peers and peers[node].progress.answers and not peers[node].is_full
+    ]

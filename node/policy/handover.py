@@ -42,26 +42,36 @@ _RANKS: Final[dict[Reason | None, int]] = {rule.reason: rank for rank, rule in e
 def decide(state: PolicyState, now: int) -> None:
     """End a transfer that has failed. Then, unless one is running, follow the first rule that holds."""
     failed = _end_failed(state, now)
-    if not state.core.hands_over:
-        any(follow(state, rule, failed, now) for rule in RULES)
+    if state.core.hands_over:
+        return
+    for rule in RULES:
+        if follow(state, rule, failed, now):
+            return
 
 
 def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> bool:
-    """Hand over or resign if a rule says so, and tell whether it did. `failed`: a transfer has just timed out."""
-    core, backoff = state.core, state.backoff
+    """Begin a transfer or resign if `rule` holds now. Return whether the leader did either.
+
+    `failed` is the reason of a transfer that has just timed out, if there is one.
+    """
+    core = state.core
+    backoff = state.backoff
     if rule.waits and now < backoff.until and _RANKS[backoff.reason] <= _RANKS[rule.reason]:
-        return False
-    if (next_leader := rule.next_leader(state, now)) is None:
+        return False  # the backoff after this rule, or after one of a higher priority, still runs
+    next_leader = rule.next_leader(state, now)
+    if next_leader is None:
         return False
     if rule.resigns != "never":
         peer = state.tenure.peers.get(next_leader)
-        is_late = failed is rule.reason and rule.resigns == "after a timeout"
-        if peer is None or peer.failed_transfers or is_late:
-            core.resign(rule.reason, now, core.timeouts.high if rule.reason is Reason.DISK else 0)
+        has_timed_out = failed is rule.reason and rule.resigns == "after a timeout"
+        if peer is None or peer.failed_transfers or has_timed_out:
+            stalled_ns = core.timeouts.high if rule.reason is Reason.DISK else 0
+            core.resign(rule.reason, now, stalled_ns)
         else:
             _transfer(state, next_leader, rule.reason, now)
         return True
-    if begin(state, next_leader, rule.reason, now) is not None:
+    refusal = begin(state, next_leader, rule.reason, now)
+    if refusal is not None:
         return False
     if rule.waits:
         backoff.count(rule.reason, rule.waits, state.config.transfer_ns, now)
@@ -69,21 +79,25 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
 
 
 def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
-    """Begin a transfer to `target`, or return why not. Unless that is `URGENT`, it must have caught up."""
+    """Begin a transfer to `target`, or return why not. Unless the reason is `URGENT`, the target must have caught up."""
     core = state.core
-    if core.leadership is not None and reason not in URGENT:
-        state.tenure.is_requested |= target == core.config.node and reason is Reason.REQUEST
-        if target in core.membership.voters and (peer := state.tenure.peers.get(target)):
-            running, lag = core.leadership.transfer, peer.readiness.lag
-            if not (lag.is_caught_up or (running and running.target == target)):
-                core.wake(now)
-                return TransferRefusal.BEHIND
+    if core.leadership is None or reason in URGENT:
+        return _transfer(state, target, reason, now)
+    if target == core.config.node and reason is Reason.REQUEST:
+        state.tenure.is_requested = True
+    peer = state.tenure.peers.get(target) if target in core.membership.voters else None
+    running = core.leadership.transfer
+    is_running = running is not None and running.target == target
+    if peer is not None and not peer.readiness.lag.is_caught_up and not is_running:
+        core.wake(now)  # a quiescent leader would not measure the lag again
+        return TransferRefusal.BEHIND
     return _transfer(state, target, reason, now)
 
 
 def _transfer(
     state: PolicyState, target: NodeId, reason: Reason, now: int
 ) -> TransferRefusal | None:
+    """Ask the core for a transfer. If a new one begins, record the times that `deadline_of` allows for it."""
     before = state.core.leadership and state.core.leadership.transfer
     refusal = state.core.transfer(target, reason, now)
     if refusal is None and state.tenure.leadership.transfer is not before:
@@ -95,48 +109,64 @@ def _transfer(
 def deadline_of(state: PolicyState, transfer: Transfer) -> int:
     """Return when the leader gives a transfer up.
 
-    While earlier writes make progress, it goes on: new ones would wait behind them even without a transfer.
+    Unless the transfer is urgent, the deadline moves on while earlier writes make progress. That costs
+    nothing, because new writes would wait behind those even without a transfer.
     """
     timeout_ns, lag_ns = state.tenure.peers[transfer.target].transfer_times
     timeout_ns = max(timeout_ns, state.core.timeouts.high)
     if transfer.reason in URGENT:
         return transfer.began_at + timeout_ns
-    return timeout_ns + max(transfer.wait_until, max(transfer.began_at, transfer.moved_at) + lag_ns)
+    caught_up_at = max(transfer.began_at, transfer.moved_at) + lag_ns
+    return max(transfer.wait_until, caught_up_at) + timeout_ns
 
 
 def _end_failed(state: PolicyState, now: int) -> Reason | None:
-    """Resume the writes if a transfer is late, or its target has declined. Return the reason of a late one."""
-    core, tenure = state.core, state.tenure
-    if (transfer := tenure.leadership.transfer) is None:
+    """Cancel the running transfer if it has timed out or its target has declined, so that writes resume.
+
+    Return the transfer's reason if it has timed out; else None.
+    """
+    core = state.core
+    transfer = state.tenure.leadership.transfer
+    if transfer is None:
         return None
-    peer = tenure.peers[transfer.target]
-    lag_ns = 0 if transfer.reason in URGENT else peer.progress.last_reply.apply_ms * 1_000_000
-    has_declined = lag_ns > lag_limit_ns(core.timeouts.low)
+    peer = state.tenure.peers[transfer.target]
+    # A target declines by reporting a lag beyond the limit (`accepts`).
+    reported_lag_ns = peer.progress.last_reply.apply_ms * 1_000_000
+    has_declined = transfer.reason not in URGENT and reported_lag_ns > lag_limit_ns(
+        core.timeouts.low
+    )
     if now < deadline_of(state, transfer) and not has_declined:
         return None
     core.cancel_transfer()
     peer.failed_transfers += 1
-    if transfer.reason is Reason.CHANGE:  # nobody else has tried yet
+    if transfer.reason is Reason.CHANGE:  # no other leader has tried the change, so retry soon
         state.backoff.forgive(Reason.CHANGE, now + 4 * peer.failed_transfers * core.timeouts.high)
-    elif transfer.reason is Reason.PREFERENCE and has_declined:  # it has cost no election
+    elif transfer.reason is Reason.PREFERENCE and has_declined:  # the attempt has cost no election
         state.backoff.forgive(Reason.PREFERENCE, now + state.config.transfer_ns)
     return None if has_declined else transfer.reason
 
 
 def accepts(state: PolicyState, message: TimeoutNow, now: int) -> bool:
-    """Decide whether to take over. A node that other work has left far behind declines, and reports that lag."""
+    """Decide whether this follower takes over when its leader asks.
+
+    It declines if it lags too far in any group, unless the reason is urgent. `lag.report` then tells the leader.
+    """
     reason = reason_of(message.reason)
     if message.term != state.core.term:
         return True  # the core ignores it
-    state.is_preferred_unfit |= reason is Reason.UNFIT and message.sender in state.preferred_nodes
-    state.has_declined = not (reason in URGENT or state.own_lags.worst(now).can_lead)
-    return not state.has_declined
+    if reason is Reason.UNFIT and message.sender in state.preferred_nodes:
+        state.is_preferred_unfit = True
+    is_accepted = reason in URGENT or state.own_lags.worst(now).can_lead
+    state.has_declined = not is_accepted
+    return is_accepted
 
 
 def note_attempt(state: PolicyState, candidate: NodeId, now: int) -> None:
-    """Count a preferred node's attempt to take over as a voter too, because we may lead next."""
-    config, backoff = state.config, state.backoff
-    if candidate in state.preferred_nodes and (
-        backoff.reason is not Reason.CHANGE or now >= backoff.until
-    ):
-        backoff.count(Reason.PREFERENCE, PREFERENCE.waits, config.transfer_ns, now)
+    """As a voter, count a preferred node's attempt to take over in our own backoff.
+
+    If the attempt fails, we may lead next, and should not hand over to that node again at once.
+    """
+    backoff = state.backoff
+    waits_for_change = backoff.reason is Reason.CHANGE and now < backoff.until
+    if candidate in state.preferred_nodes and not waits_for_change:
+        backoff.count(Reason.PREFERENCE, PREFERENCE.waits, state.config.transfer_ns, now)

@@ -10,16 +10,18 @@ from node.raft.types import FOREVER, Index
 
 def report(state: PolicyState, commit: Index, now: int) -> None:
     """Estimate a follower's own lag for the leader's `commit`, and put it into the replies to heartbeats."""
-    core, lag_ns = state.core, 0
+    core = state.core
     # Each read causes a heartbeat, so a follower that lacks nothing skips the estimate.
-    storing, applying = state.storing, state.applying
-    is_level = storing.keeps_up and applying.keeps_up and not (storing.is_busy or applying.is_busy)
-    if not (is_level and state.applied >= commit <= core.durable_index):
-        lag_ns = _measure_own(state, commit, now)
+    has_everything = state.applied >= commit and core.durable_index >= commit
+    keeps_up = state.storing.keeps_up and state.applying.keeps_up
+    is_busy = state.storing.is_busy or state.applying.is_busy
+    lag_ns = 0 if has_everything and keeps_up and not is_busy else _measure_own(state, commit, now)
     if state.has_declined or core.config.node in state.config.leader_nodes:
-        # With the lag in this group alone, the leader would pause its writes for us again and again.
-        whole_ns = state.own_lags.worst(now).ns
-        lag_ns, state.has_declined = max(lag_ns, whole_ns), whole_ns > 0
+        # Report the worst lag of all our groups. Otherwise the leader would see no lag in this group,
+        # pause its writes for a transfer, be declined, and do all that again.
+        node_lag_ns = state.own_lags.worst(now).ns
+        lag_ns = max(lag_ns, node_lag_ns)
+        state.has_declined = node_lag_ns > 0
     apply_ms = lag_ns // 1_000_000 if lag_ns > core.config.heartbeat_ns else 0
     if apply_ms != core.apply_ms:
         core.note_lag(apply_ms)
@@ -27,12 +29,14 @@ def report(state: PolicyState, commit: Index, now: int) -> None:
 
 def _apply_ns(state: PolicyState, commit: int, now: int) -> int:
     """Estimate how long this node needs to apply what it has stored of the log up to `commit`."""
-    log, end = state.core.log, min(commit, state.core.durable_index)
+    log = state.core.log
+    end = min(commit, state.core.durable_index)
     if state.applied >= end:
         state.applying.rest()
         return 0
-    # A snapshot that is being loaded has no bytes in the log, but must count as unfinished work.
-    goal = log.bytes_up_to(end) + (state.applied < log.start.index)
+    goal = log.bytes_up_to(end)
+    if state.applied < log.start.index:
+        goal += 1  # a snapshot that is being loaded has no bytes in the log, but is unfinished work
     limit_ns = lag_limit_ns(state.core.timeouts.low)
     return state.applying.estimate(log.bytes_up_to(state.applied), goal, now, limit_ns)
 
@@ -40,41 +44,51 @@ def _apply_ns(state: PolicyState, commit: int, now: int) -> int:
 def _measure_own(state: PolicyState, commit: int, now: int) -> int:
     """Update a follower's entry in `OwnLags`, and return its time to apply."""
     core = state.core
-    lag_ns = applying_ns = _apply_ns(state, commit, now)
-    limit_ns, stored = lag_limit_ns(core.timeouts.low), core.durable_index
-    cause: LagCause = "apply"
-    if (store_ns := state.storing.estimate(stored, commit, now, limit_ns)) > limit_ns:
-        lag_ns, cause = store_ns, "disk" if stored < core.log.last_index else "network"
-    state.own_lags.note(core.config.group, lag_ns, cause, now, limit_ns)
-    return applying_ns
+    limit_ns = lag_limit_ns(core.timeouts.low)
+    apply_ns = _apply_ns(state, commit, now)
+    store_ns = state.storing.estimate(core.durable_index, commit, now, limit_ns)
+    if store_ns > limit_ns:
+        cause: LagCause = "disk" if core.durable_index < core.log.last_index else "network"
+        state.own_lags.note(core.config.group, store_ns, cause, now, limit_ns)
+    else:
+        state.own_lags.note(core.config.group, apply_ns, "apply", now, limit_ns)
+    return apply_ns
 
 
 def measure(state: PolicyState, now: int) -> None:
-    """As the leader, update the readiness of every member."""
-    core, log, own = state.core, state.core.log, state.tenure.readiness
-    goal = log.bytes_up_to(core.commit)
-    beat_ns, limit_ns = core.config.heartbeat_ns, lag_limit_ns(core.timeouts.low)
-    state.own_lags.found.pop(core.config.group, None)
+    """As the leader, update the readiness of every member, including our own."""
+    core = state.core
+    log = core.log
+    committed_bytes = log.bytes_up_to(core.commit)
+    beat_ns = core.config.heartbeat_ns
+    limit_ns = lag_limit_ns(core.timeouts.low)
+    state.own_lags.found.pop(core.config.group, None)  # it is from our time as a follower
+
+    own = state.tenure.readiness
     own.apply_ns = _apply_ns(state, core.commit, now)
-    store_ns = own.storing.estimate(log.bytes_up_to(core.durable_index), goal, now, limit_ns)
+    stored_bytes = log.bytes_up_to(core.durable_index)
+    store_ns = own.storing.estimate(stored_bytes, committed_bytes, now, limit_ns)
     own.update(store_ns, "disk", now, beat_ns=beat_ns, limit_ns=limit_ns)
+
     for peer in state.tenure.peers.values():
-        its, readiness, done = peer.progress, peer.readiness, goal
-        readiness.note_contact(answers=its.answers)
-        readiness.apply_ns = its.last_reply.apply_ms * 1_000_000
+        progress = peer.progress
+        readiness = peer.readiness
+        readiness.note_contact(answers=progress.answers)
+        readiness.apply_ns = progress.last_reply.apply_ms * 1_000_000
+        stored_bytes = committed_bytes
         cause: LagCause = "network"
-        if its.match < core.commit:
+        if progress.match < core.commit:
             # A new leader knows no match index yet, so what it has not had to send counts as stored.
-            done = log.bytes_up_to(its.next - 1) - its.inflight_bytes
-            cause = _cause(its, log.bytes_up_to(its.received) - done)
-        store_ns = readiness.storing.estimate(done, goal, now, limit_ns)
+            stored_bytes = log.bytes_up_to(progress.next - 1) - progress.inflight_bytes
+            cause = _cause(progress, log.bytes_up_to(progress.received) - stored_bytes)
+        store_ns = readiness.storing.estimate(stored_bytes, committed_bytes, now, limit_ns)
         readiness.update(store_ns, cause, now, beat_ns=beat_ns, limit_ns=limit_ns)
         if store_ns > core.timeouts.high:  # with such a delay it could not win an election
             readiness.ready_since = FOREVER
 
 
-def _cause(its: Progress, unsynced_bytes: int) -> LagCause:
-    """Name the place where most of the window waits."""
-    if its.state is ProgressState.COMPACTED:
+def _cause(progress: Progress, unsynced_bytes: int) -> LagCause:
+    """Return why a follower lags. It is the disk if most bytes in flight have arrived but are not synced yet."""
+    if progress.state is ProgressState.COMPACTED:
         return "snapshot"
-    return "disk" if 2 * unsynced_bytes > its.inflight_bytes else "network"
+    return "disk" if 2 * unsynced_bytes > progress.inflight_bytes else "network"

@@ -18,11 +18,13 @@ def change(
     Nothing begins if too many of the wanted voters are `silent`. Those that are `down` are dead or frozen; a node
     cannot tell that from a cut link.
     """
-    voters, present = set(wanted.voters), state.core.membership
+    voters = set(wanted.voters)
+    present = state.core.membership
+    under_way = Membership(present.incoming, permanent_learners=present.permanent_learners)
     state.wanted_may_run = is_quorum(wanted, voters.difference(down))
     if not is_quorum(wanted, voters.difference(silent)):
         state.tenure.has_waiting_change = True
-    elif wanted != Membership(present.incoming, permanent_learners=present.permanent_learners):
+    elif wanted != under_way:  # else `promote` takes the next step
         _step(state, wanted.voters, wanted.permanent_learners)
 
 
@@ -32,14 +34,19 @@ def promote(state: PolicyState) -> None:
     if present.incoming:
         peers = state.tenure.peers
         ready = {
-            node for node, its in peers.items() if its.works and its.readiness.lag.is_caught_up
+            node for node, peer in peers.items() if peer.works and peer.readiness.lag.is_caught_up
         }
         if ready.issuperset(present.learners):
             _step(state, present.incoming, present.permanent_learners)
 
 
 def _step(state: PolicyState, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...]) -> None:
-    core, tenure = state.core, state.tenure
+    """Take the next step towards these members, unless it is a joint step whose quorum does not work now.
+
+    A joint membership cannot be undone, so without that quorum the group would commit nothing.
+    """
+    core = state.core
+    tenure = state.tenure
     following = next_membership(core, voters, learners)
     if following is None:
         return

@@ -12,10 +12,14 @@ from node.raft.types import CoreConfig, NodeId
 
 
 class Policy(PolicyState):
-    """Looks at each message and timer before the core does."""
+    """Sees each message and timer before the core does."""
 
     def step(self, message: Message, now: int) -> None:
-        """Pass a message to the core. To lose or repeat one is safe, because the network may do that too."""
+        """Pass a message to the core, after the policy has seen it.
+
+        If this node declines a `TimeoutNow`, it drops that message and handles the last heartbeat again.
+        Both are safe, because the network may also lose and repeat messages.
+        """
         if type(message) is Heartbeat and message.term >= self.core.term:
             self.last_beat = message
             lag.report(self, message.commit, now)
@@ -64,17 +68,18 @@ class Policy(PolicyState):
     def configure(
         self, config: PolicyConfig, timers: CoreConfig, timeouts: Timeouts, now: int
     ) -> None:
-        """Take new configurations. What earlier preferred nodes did says nothing about the new ones."""
-        has_moved, self.config = config.leader_nodes != self.config.leader_nodes, config
-        if has_moved:
+        """Adopt new settings. If the preferred nodes change, forget the failures of the earlier ones."""
+        has_other_nodes = config.leader_nodes != self.config.leader_nodes
+        self.config = config
+        if has_other_nodes:
             self.is_preferred_unfit = False
             self.backoff.forgive(Reason.PREFERENCE, self.backoff.tried_at + config.transfer_ns)
-        if (
-            not has_moved or timers != self.core.config
-        ):  # other preferred nodes alone restart no timer
+        # A change of the preferred nodes alone must not restart the timers.
+        if not has_other_nodes or timers != self.core.config:
             self.core.change_timers(timers, timeouts, now)
 
     def _before_quorum_check(self, now: int) -> None:
+        """As the leader, note which followers have stored nothing since the last check, and consider abdicating."""
         tenure = self.tenure
         for peer in tenure.peers.values():
             peer.check_storing(tenure.checked_end)
@@ -83,16 +88,19 @@ class Policy(PolicyState):
         abdication.check(self, now)
 
     def _before_heartbeat(self, now: int) -> None:
-        core, tenure = self.core, self.tenure
+        """As the leader, measure lags and disks, and then decide on promotions and handovers."""
+        core = self.core
+        tenure = self.tenure
         lag.measure(self, now)
         disk.check(self, now)
         preference.forgive(self, now)
         members.promote(self)
         if abdication.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:
-            core.wake(now)  # a quiescent leader has no heartbeats at which to look again
+            core.wake(now)  # a quiescent leader has no heartbeats at which to check again
         handover.decide(self, now)
         tenure.has_waiting_change = False
 
     def _while_quiescent(self, now: int) -> None:
+        """As a quiescent leader, hand the group over to its preferred node if that one is ready."""
         if self.core.quiescent and self.core.leadership is not None:
             handover.follow(self, handover.PREFERENCE, None, now)

@@ -62,7 +62,7 @@ class StageMeter(msgspec.Struct):
     """Whether it has reached its recent goals within the limit."""
     is_busy: bool = False
     done: int = 0
-    looked_at: int = 0
+    checked_at: int = 0
     moved_at: int = 0
     marks: tuple[tuple[int, int], ...] = ()
     """Goals that it has not reached yet, each with the time at which it was set."""
@@ -70,43 +70,75 @@ class StageMeter(msgspec.Struct):
     recent_ns: int = 0
 
     def rest(self) -> None:
-        """Note that nothing is left to do."""
-        self.keeps_up, self.is_busy = True, False
+        """Note that the stage has nothing left to do."""
+        self.keeps_up = True
+        self.is_busy = False
 
     def forget(self) -> None:
-        """Note an absence. Its time does not count for the rate."""
+        """Start measuring again after the node was absent, so that the absence does not lower the rate."""
         if self.keeps_up:
-            self.recent_bytes = self.recent_ns = 0
-        self.keeps_up = self.is_busy = False
+            self.recent_bytes = 0
+            self.recent_ns = 0
+        self.keeps_up = False
+        self.is_busy = False
 
     def estimate(self, done: int, goal: int, now: int, limit_ns: int) -> int:
-        """Return the time until `goal` is reached. It is at least the time since the last progress."""
+        """Record that the stage is at position `done`, and return how long it needs to reach `goal`.
+
+        The estimate is at least the time since the last progress. While the stage `keeps_up`, its rate
+        alone cannot raise the estimate above `limit_ns`.
+        """
         if done >= goal:
-            self.keeps_up, self.is_busy, self.done = True, False, goal
+            self.keeps_up = True
+            self.is_busy = False
+            self.done = goal
             return 0
-        if done < self.done or (self.is_busy and not 0 <= now - self.looked_at <= limit_ns):
+        was_absent = self.is_busy and not 0 <= now - self.checked_at <= limit_ns
+        if done < self.done or was_absent:
             self.forget()
         if not self.is_busy:
-            self.is_busy, self.marks, self.moved_at = True, (), now
-            if self.keeps_up:  # a node that was behind before an absence keeps its rate
-                self.recent_bytes = self.recent_ns = 0
+            self._begin(now)
         elif done > self.done:
             self._count(done - self.done, now, limit_ns)
-        self.done, self.looked_at = done, now
+        self.done = done
+        self.checked_at = now
         self._check_marks(goal, now, limit_ns)
-        quiet_ns, needed_ns = now - self.moved_at, (goal - done) * _FIRST_NS_PER_BYTE
+
+        since_progress_ns = now - self.moved_at
         if self.recent_bytes:
-            needed_ns = (goal - done) * self.recent_ns // self.recent_bytes - quiet_ns
-        return max(quiet_ns, min(needed_ns, limit_ns) if self.keeps_up else needed_ns)
+            needed_ns = (goal - done) * self.recent_ns // self.recent_bytes - since_progress_ns
+        else:
+            needed_ns = (goal - done) * _FIRST_NS_PER_BYTE
+        if self.keeps_up:
+            needed_ns = min(needed_ns, limit_ns)
+        return max(since_progress_ns, needed_ns)
+
+    def _begin(self, now: int) -> None:
+        """Begin to measure a backlog."""
+        self.is_busy = True
+        self.marks = ()
+        self.moved_at = now
+        if self.keeps_up:  # a node that was behind before an absence keeps its rate
+            self.recent_bytes = 0
+            self.recent_ns = 0
 
     def _check_marks(self, goal: int, now: int, limit_ns: int) -> None:
-        marks = self.marks
-        while marks and (marks[0][0] <= self.done or now - marks[0][1] > limit_ns):
-            self.keeps_up, marks = marks[0][0] <= self.done, marks[1:]
-        is_due = not marks or now - marks[-1][1] >= limit_ns // _MARKS
-        self.marks = (*marks, (goal, now)) if is_due else marks
+        """Set `keeps_up` by whether earlier goals were reached within `limit_ns`, and remember `goal` for later."""
+        while self.marks:
+            old_goal, set_at = self.marks[0]
+            is_reached = old_goal <= self.done
+            if not is_reached and now - set_at <= limit_ns:
+                break
+            self.keeps_up = is_reached
+            self.marks = self.marks[1:]
+        if self.marks:
+            _, newest_set_at = self.marks[-1]
+            if now - newest_set_at < limit_ns // _MARKS:
+                return
+        self.marks = (*self.marks, (goal, now))
 
     def _count(self, size: int, now: int, window_ns: int) -> None:
+        """Add progress to the recent rate. Earlier progress is first scaled down to at most `window_ns`."""
         if self.recent_ns > window_ns:
             self.recent_bytes = self.recent_bytes * window_ns // self.recent_ns
             self.recent_ns = window_ns
@@ -123,17 +155,16 @@ class OwnLags:
         """By group, or -1 for records: the lag, and until when it counts. It outlasts an election."""
 
     def note(self, source: int, lag_ns: int, cause: LagCause, now: int, limit_ns: int) -> None:
-        """Take the newest estimate for a group."""
+        """Remember the newest lag of a group if it is beyond the limit; else forget the group's lag."""
         if lag_ns > limit_ns:
-            self.found[source] = (
-                Lag(lag_ns, cause, cause == "apply", False, False),
-                now + 2 * limit_ns,
-            )
+            can_vote = cause == "apply"  # applying slowly delays no commit
+            lag = Lag(lag_ns, cause, can_vote=can_vote, can_lead=False, is_caught_up=False)
+            self.found[source] = (lag, now + 2 * limit_ns)
         else:
             self.found.pop(source, None)
 
     def worst(self, now: int) -> Lag:
-        """Return the lag that hinders the node most."""
+        """Return the worst current lag: one that prevents voting if there is any, and then the longest."""
         current = (lag for lag, until in self.found.values() if now < until)
         return max(current, key=lambda lag: (not lag.can_vote, lag.ns), default=NO_LAG)
 
@@ -152,7 +183,7 @@ class Readiness(msgspec.Struct):
     """Since when it could lead, but was never level with the others."""
 
     def note_contact(self, *, answers: bool) -> None:
-        """Call this before each estimate. A node that returns is measured anew."""
+        """Record whether the node answers. Call this before each estimate: after a silence, measuring starts again."""
         if answers and self.is_silent:
             self.storing.forget()
             self.trails_since = FOREVER
@@ -168,12 +199,11 @@ class Readiness(msgspec.Struct):
         can_vote = store_ns <= limit_ns and cause != "snapshot"
         can_lead = can_vote and lag_ns <= limit_ns
         is_level = lag_ns <= beat_ns and self.storing.keeps_up
-        self.ready_since = (
-            min(self.ready_since, now) if can_lead and not self.is_silent else FOREVER
-        )
-        trails = (
-            can_lead and not is_level and lag_ns < limit_ns
-        )  # at the limit, the estimate is capped
+        is_ready = can_lead and not self.is_silent
+        self.ready_since = min(self.ready_since, now) if is_ready else FOREVER
+        # Under load, a node may never become level. If it trails steadily, waiting longer gains nothing.
+        # An estimate that equals the limit was capped, so it says nothing about the distance.
+        trails = can_lead and not is_level and lag_ns < limit_ns
         self.trails_since = min(self.trails_since, now) if trails else FOREVER
         is_caught_up = can_lead and (is_level or now - self.trails_since > limit_ns)
         if is_level and can_lead:

@@ -71,13 +71,20 @@ class Peer:
         return self.slow_until != NO_INDEX and self.progress.match <= self.slow_until
 
     def check_storing(self, wanted: Index) -> None:
-        """Call this before each quorum check. `wanted` is where the leader's log ended at the last one."""
-        its = self.progress
-        is_stuck = self.match_before == its.match < wanted
+        """Note whether the follower has stored anything since the last quorum check. Call this before each check.
+
+        `wanted` is where the leader's log ended at the last check.
+        """
+        progress = self.progress
+        is_stuck = progress.match == self.match_before and progress.match < wanted
         self.stuck_checks = self.stuck_checks + 1 if is_stuck else 0
-        if is_stuck and not its.silent_checks and self.received_before > its.match:
-            self.slow_until = its.received
-        self.match_before, self.received_before = its.match, its.received
+        had_received_more = (
+            self.received_before > progress.match
+        )  # so its disk is slow, not the network
+        if is_stuck and had_received_more and not progress.silent_checks:
+            self.slow_until = progress.received
+        self.match_before = progress.match
+        self.received_before = progress.received
 
 
 @dataclass(slots=True)
@@ -106,11 +113,14 @@ class Tenure:
 
     @property
     def peers(self) -> dict[NodeId, Peer]:
-        """Every other member."""
-        if (progress := self.leadership.progress) is not self._progress:  # another membership
+        """Every other member. After a membership change, those that remain keep their `Peer`."""
+        by_node = self.leadership.progress
+        if by_node is not self._progress:  # the core makes a new dict for each membership
             known = {peer.progress: peer for peer in self._peers.values()}
-            self._peers = {node: known.get(its) or Peer(its) for node, its in progress.items()}
-            self._progress = progress
+            self._peers = {
+                node: known.get(progress) or Peer(progress) for node, progress in by_node.items()
+            }
+            self._progress = by_node
         return self._peers
 
     def working(self) -> set[NodeId]:
@@ -135,14 +145,16 @@ class Backoff:
             return  # the same attempt, seen again
         if now > self.until + _LASTED_UNITS * unit_ns:
             self.attempts = 0
-        self.reason, self.tried_at = reason, now
+        self.reason = reason
+        self.tried_at = now
         self.until = now + waits[min(self.attempts, len(waits) - 1)] * unit_ns
         self.attempts += 1
 
     def forgive(self, reason: Reason, until: int) -> None:
         """Forget the attempts for this reason, and wait no longer than `until`."""
         if reason is self.reason:
-            self.attempts, self.until = 0, min(self.until, until)
+            self.attempts = 0
+            self.until = min(self.until, until)
 
 
 class PolicyState:
@@ -150,7 +162,8 @@ class PolicyState:
 
     def __init__(self, core: Core, config: PolicyConfig | None = None) -> None:
         """Begin with a node that has applied everything. The caller sets the fields of the first block."""
-        self.core, self.config = core, config or PolicyConfig()
+        self.core = core
+        self.config = config or PolicyConfig()
         self.applied = Index(FOREVER)
         """How far the state machine is."""
         self.own_lags = OwnLags()
@@ -159,7 +172,8 @@ class PolicyState:
         """Whether the preferred node has given the group to us because it could not serve. The caller clears this."""
 
         self.last_beat: Heartbeat | None = None
-        self.storing, self.applying = StageMeter(keeps_up=False), StageMeter(keeps_up=False)
+        self.storing = StageMeter(keeps_up=False)
+        self.applying = StageMeter(keeps_up=False)
         self.has_declined = False
         """Whether we have declined a transfer, and still have the lag that was the reason."""
         self.backoff = Backoff()
@@ -175,13 +189,17 @@ class PolicyState:
 
     @property
     def tenure(self) -> Tenure:
-        """What we know as the leader. The core must lead."""
-        core, tenure = self.core, self._tenure
-        assert core.leadership is not None
-        if tenure is None or tenure.leadership is not core.leadership:
-            is_requested, since = core.cause.reason is Reason.REQUEST, core.leadership.since
-            tenure = self._tenure = Tenure(core.leadership, is_requested, NO_INDEX, since)
-        return tenure
+        """What the policy knows about its present term as the leader. The core must lead."""
+        leadership = self.core.leadership
+        assert leadership is not None
+        if self._tenure is None or self._tenure.leadership is not leadership:
+            self._tenure = Tenure(
+                leadership,
+                is_requested=self.core.cause.reason is Reason.REQUEST,
+                checked_end=NO_INDEX,
+                level_at=leadership.since,
+            )
+        return self._tenure
 
     @property
     def preferred_nodes(self) -> tuple[NodeId, ...]:

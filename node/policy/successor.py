@@ -22,16 +22,27 @@ def best(state: PolicyState, alive: Collection[NodeId]) -> NodeId:
     peers = state.tenure.peers
 
     def rank(node: NodeId) -> tuple[int, ...]:
-        its, lag = peers[node], peers[node].readiness.lag
+        """Return the criteria, the most important first. Higher is better."""
+        peer = peers[node]
+        lag = peer.readiness.lag
         is_chosen = node in state.config.leader_nodes and lag.is_caught_up
-        fitness = not its.is_full, lag.can_lead, -its.failed_transfers, is_chosen
-        return *fitness, -lag.ns, its.progress.match
+        return (
+            not peer.is_full,
+            lag.can_lead,
+            -peer.failed_transfers,
+            is_chosen,
+            -lag.ns,
+            peer.progress.match,
+        )
 
     return max((node for node in sorted(peers) if node in alive), key=rank, default=NO_NODE)
 
 
 def of_removed(state: PolicyState, now: int) -> NodeId | None:
-    """A leader without a vote leads until its log is committed. Only then can the others elect one without it."""
+    """Return a successor if this leader is no longer a voter; else None.
+
+    It leads until its log is committed, because only then can the others elect a leader without it.
+    """
     core = state.core
     if core.membership.may_vote(core.config.node) or not core.is_settled:
         return None
@@ -39,30 +50,36 @@ def of_removed(state: PolicyState, now: int) -> NodeId | None:
 
 
 def of_replaying(state: PolicyState, _now: int) -> NodeId | None:
-    """We were elected long before we can have applied the earlier terms."""
-    core, own = state.core, state.tenure.readiness.lag
-    if own.can_lead or not own.can_vote or core.log.term_at(state.applied) == core.term:
+    """Return a successor if this leader still needs long to apply the entries of earlier terms; else None."""
+    core = state.core
+    own_lag = state.tenure.readiness.lag
+    lags_in_applying = own_lag.can_vote and not own_lag.can_lead
+    if not lags_in_applying or core.log.term_at(state.applied) == core.term:
         return None
     ready = [
         node
-        for node, its in _fit_voters(state).items()
-        # Its commit index proves that it has reported its own lag for this log.
-        if core.log.term_at(its.progress.last_reply.commit) == core.term
-        and not its.failed_transfers
+        for node, peer in _fit_voters(state).items()
+        # A commit index in our term proves that the peer has reported its own lag for this log.
+        if core.log.term_at(peer.progress.last_reply.commit) == core.term
+        and not peer.failed_transfers
     ]
     return best(state, ready)
 
 
 def of_waiting_change(state: PolicyState, now: int) -> NodeId | None:
-    """A change of the voters needs nodes that may only be cut off from us. The next voter should try."""
-    core, tenure = state.core, state.tenure
+    """Return a successor if a membership change waits for nodes that we do not hear; else None.
+
+    Those nodes may be cut off only from us. So the voters try the change in turn, in the order of their numbers.
+    """
+    core = state.core
+    tenure = state.tenure
     if not (tenure.has_waiting_change and state.wanted_may_run):
         return None
     timeouts = _INHERITED_CHANGE_TIMEOUTS if core.cause.reason is Reason.CHANGE else 2
     if now < tenure.leadership.since + timeouts * core.timeouts.high:
         return None
     heard = heard_peers(core, now)  # a quiescent leader has checked no follower
-    if all(node in heard and its.progress.answers for node, its in tenure.peers.items()):
+    if all(node in heard and peer.progress.answers for node, peer in tenure.peers.items()):
         return None  # a slow node is as slow for the next leader
     fit = _fit_voters(state)
     ready = [node for node in fit if node in heard and fit[node].readiness.lag.is_caught_up]
@@ -70,7 +87,10 @@ def of_waiting_change(state: PolicyState, now: int) -> NodeId | None:
 
 
 def _fit_voters(state: PolicyState) -> dict[NodeId, Peer]:
-    voters, peers = state.core.membership.voters, state.tenure.peers
+    """Return the other voters that answer, store entries, and have disk space."""
+    voters = state.core.membership.voters
     return {
-        node: its for node, its in peers.items() if node in voters and its.works and not its.is_full
+        node: peer
+        for node, peer in state.tenure.peers.items()
+        if node in voters and peer.works and not peer.is_full
     }
