@@ -65,8 +65,11 @@ class Hardware:
     def by_region(self, nodes: Iterable[int]) -> dict[str, tuple[int, ...]]:
         """Group nodes by region. A region that has none of them is left out."""
         ordered = sorted(nodes)
-        groups = {x: tuple(n for n in ordered if self.region(n) == x) for x in self.regions}
-        return {name: own for name, own in groups.items() if own}
+        groups = {}
+        for region in self.regions:
+            if members := tuple(node for node in ordered if self.region(node) == region):
+                groups[region] = members
+        return groups
 
     def round_trip_ns(self, one: str, other: str) -> int:
         """Return the round trip between two regions."""
@@ -85,16 +88,30 @@ class Hardware:
     def _of[Device: (Disk, Card)](
         self, node: int, devices: Mapping[str, Device], unlimited: Device
     ) -> Device:
-        selectors = (f"n{node}", REGION + self.region(node), ALL)
-        return next((devices[x] for x in selectors if x in devices), unlimited)
+        """Return a node's device by the most specific selector: the node, then its region, then all."""
+        for selector in (f"n{node}", REGION + self.region(node), ALL):
+            if selector in devices:
+                return devices[selector]
+        return unlimited
 
 
 def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
-    """Return the time of a trip to the leader and one to its followers, with a durable copy of `size` bytes for each node.
+    """Return how much time the slowest emulated hardware may add to a write of `size` bytes.
 
-    A disk may get as much from each of the other nodes.
+    The write makes one round trip to the leader and one to its followers. The leader's NIC carries a copy
+    for each node, and a disk may get as many bytes from each node.
     """
-    rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
-    nic_ns = transfer_ns(nodes * size, min(rates, default=0))
-    disks_ns = (x.busy_ns(nodes * size) + 2 * x.sync_ns for x in hardware.disks.values())
-    return 2 * max(hardware.round_trips.values(), default=0) + nic_ns + max(disks_ns, default=0)
+    total_bytes = nodes * size
+    nic_rates = [
+        rate
+        for nic in hardware.cards.values()
+        for rate in (nic.out_bytes_per_s, nic.in_bytes_per_s)
+        if rate
+    ]
+    nic_ns = transfer_ns(total_bytes, min(nic_rates, default=0))
+    disk_ns = max(
+        (disk.busy_ns(total_bytes) + 2 * disk.sync_ns for disk in hardware.disks.values()),
+        default=0,
+    )
+    round_trip_ns = max(hardware.round_trips.values(), default=0)
+    return 2 * round_trip_ns + nic_ns + disk_ns

@@ -59,27 +59,39 @@ def texts_of(settings: object) -> dict[str, Any]:
 def read_hardware(
     disk: str = "", nic: str = "", regions: str = "", round_trips: str = "", client_region: str = ""
 ) -> Hardware:
-    """Return what the texts describe together."""
+    """Parse the five settings into `Hardware`. Raises a ValueError that names the wrong setting."""
     with _about("regions"):
         counts, placed = read_regions(regions)
     with _about("client_region"):
-        client = read_name(client_region) if _is_given(client_region) else next(iter(counts), "")
+        first_region = next(iter(counts), "")
+        client = read_name(client_region) if _is_given(client_region) else first_region
         if client and not counts:
             raise ValueError("it needs regions, as in --regions us,eu")
-    names = tuple(dict.fromkeys((*counts, client) if counts else ()))
+    client_only = "" if client in counts else client  # a region without nodes
+    names = (*counts, client_only) if client_only else tuple(counts)
     with _about("round_trips"):
-        client_only = "" if client in counts else client
         trips = _all_round_trips(read_round_trips(round_trips), names, client_only)
     with _about("disk"):
         disks = _devices(disk, read_disk, names)
     with _about("nic"):
-        cards = _devices(nic, read_nic, names)
-    return Hardware(disks, cards, seats_of(counts), placed, names, trips, client)
+        nics = _devices(nic, read_nic, names)
+    return Hardware(
+        disks=disks,
+        cards=nics,
+        seats=seats_of(counts),
+        placed=placed,
+        regions=names,
+        round_trips=trips,
+        client_region=client,
+    )
 
 
 def seats_of(counts: Mapping[str, int | None]) -> tuple[str, ...]:
-    """Return `Hardware.seats` for the counts of `read_regions`."""
-    return tuple(name for name, n in counts.items() for _ in range(1 if n is None else n))
+    """Return the regions of n1, n2 and so on (`Hardware.seats`). A region without a count gets one node."""
+    seats: list[str] = []
+    for region, count in counts.items():
+        seats += [region] * (1 if count is None else count)
+    return tuple(seats)
 
 
 def split_clauses(text: str) -> dict[str, str]:
@@ -89,7 +101,8 @@ def split_clauses(text: str) -> dict[str, str]:
         selector, sign, value = (part.strip() for part in clause.rpartition("="))
         if sign and not (selector and value):
             raise ValueError(f"{reprlib.repr(clause)} is incomplete; write NODE=VALUE")
-        if (selector := selector.lower() or ALL) in clauses:
+        selector = selector.lower() or ALL
+        if selector in clauses:
             raise ValueError(f"there are two values for {selector}")
         clauses[selector] = value
     return clauses
@@ -103,7 +116,7 @@ def join_clauses(clauses: Mapping[str, str]) -> str:
 
 
 def with_rate_units(text: str) -> str:
-    """Return a valid text of disks or NICs in which no rate looks like a size: "20GB" becomes "20GB/s"."""
+    """Add "/s" to each rate in a valid disk or NIC setting that looks like a size: "20GB" becomes "20GB/s"."""
     return re.sub(r"B(?=\s*(?:[,;]|$))", "B/s", text)
 
 
@@ -121,13 +134,16 @@ def read_disk(text: str) -> Disk:
     for word in _words(text):
         if word.lower().endswith("iops"):
             refuse_thousands(word)
-            name, value = "iops", read_whole(word[:-4], "count")
+            name = "iops"
+            value = read_whole(word[: -len("iops")], "count")
             if not 1 <= value <= IOPS_MAX:
                 raise ValueError(f"{word!r} is not from 1iops to {IOPS_MAX // 10**6}Miops")
         elif _TIME.fullmatch(word):
-            name, value = "sync_ns", _read_time(word, SYNC_NS_MAX)
+            name = "sync_ns"
+            value = _read_time(word, SYNC_NS_MAX)
         else:
-            name, value = "bytes_per_s", _read_rate(word, "10MB/s,500iops,2ms")
+            name = "bytes_per_s"
+            value = _read_rate(word, "10MB/s,500iops,2ms")
         if name in found:
             raise ValueError(f"{reprlib.repr(text)} has two values of the same kind")
         found[name] = value
@@ -138,27 +154,34 @@ def read_nic(text: str) -> Card:
     """Read one rate for both directions, or "out:RATE,in:RATE"."""
     found: dict[str, int] = {}
     for word in _words(text):
-        way, _, given = word.rpartition(":")
+        prefix, _, given = word.rpartition(":")
         rate = _read_rate(given.strip(), "2MB/s or 100Mbit/s")
-        for each in [way.strip()] if way else ["out", "in"]:
-            if each in found or each not in ("out", "in"):
+        directions = [prefix.strip()] if prefix else ["out", "in"]
+        for direction in directions:
+            if direction in found or direction not in ("out", "in"):
                 raise ValueError(f"{reprlib.repr(text)} is not RATE or out:RATE,in:RATE")
-            found[each] = rate
+            found[direction] = rate
     return Card(found.get("out", 0), found.get("in", 0))
 
 
 def read_regions(text: str) -> tuple[dict[str, int | None], dict[int, str]]:
-    """Return the number of nodes in each region (None: they take turns), and the nodes that are placed by name."""
+    """Parse a setting such as "us:2,eu:1;n6=eu".
+
+    Return the number of nodes in each region, and the region of each node that is placed by name.
+    Without numbers, each count is None, and the nodes are dealt to the regions in turn.
+    """
     clauses = split_clauses(text)
     counts: dict[str, int | None] = {}
     for word in _words(clauses.pop(ALL, "")):
         given, colon, count = word.partition(":")
-        if (name := read_name(given)) in counts:
+        name = read_name(given)
+        if name in counts:
             raise ValueError(f"{name} is named twice")
         if colon and not re.fullmatch("[0-9]{1,2}", count.strip()):
             raise ValueError(f"{reprlib.repr(word)} has no valid number of nodes; write {name}:2")
         counts[name] = int(count) if colon else None
-    if len({count is None for count in counts.values()}) > 1:
+    numbered = sum(count is not None for count in counts.values())
+    if 0 < numbered < len(counts):
         raise ValueError("give the number of nodes for every region, or for none")
     if len(counts) > REGIONS_MAX:
         raise ValueError(f"there can be at most {REGIONS_MAX}")
@@ -174,7 +197,7 @@ def read_regions(text: str) -> tuple[dict[str, int | None], dict[int, str]]:
 
 
 def read_round_trips(text: str) -> dict[frozenset[str], int]:
-    """Return ns by pair of regions. The empty set has the time between all other pairs."""
+    """Parse a setting such as "100ms,us:eu=80ms" into ns by pair of regions. The empty set stands for all other pairs."""
     found: dict[frozenset[str], int] = {}
     for word in _words(text.replace(";", ",")):
         pair, sign, time = word.rpartition("=")
@@ -189,7 +212,8 @@ def read_round_trips(text: str) -> dict[frozenset[str], int]:
 
 def read_name(text: str) -> str:
     """Read the name of a region."""
-    if not _NAME.fullmatch(name := text.strip().lower()) or name == NONE:
+    name = text.strip().lower()
+    if not _NAME.fullmatch(name) or name == NONE:
         raise ValueError(
             f"{reprlib.repr(text)} is not the name of a region; begin with a letter, and use at most {NAME_LENGTH_MAX} of a-z, 0-9, '-' and '_'"
         )
@@ -199,6 +223,11 @@ def read_name(text: str) -> str:
 def _all_round_trips(
     given: Mapping[frozenset[str], int], names: tuple[str, ...], client_only: str
 ) -> dict[tuple[str, str], int]:
+    """Return the round trip of every ordered pair of regions. Raises ValueError if one is unknown.
+
+    A time for the pair itself comes first, then the time for all pairs, then KNOWN_ROUND_TRIPS_MS.
+    Within a region, the default is 0. `client_only` is the region without nodes, whose name may be a typo.
+    """
     if given and not names:
         raise ValueError("they need regions, as in --regions us,eu")
     for name in sorted({name for ends in given for name in ends}):
@@ -208,7 +237,8 @@ def _all_round_trips(
     for one, other in product(names, repeat=2):
         ends = frozenset((one, other))
         usual = 0 if one == other else given.get(frozenset(), known.get(ends))
-        if (trip := given.get(ends, usual)) is None:
+        trip = given.get(ends, usual)
+        if trip is None:
             hint = region_hint(other, names) if other == client_only else ""
             raise ValueError(
                 f"the distance between {one} and {other} is not known{hint}; add --round-trips {one}:{other}=80ms,"
@@ -221,6 +251,7 @@ def _all_round_trips(
 def _devices[Device: (Disk, Card)](
     text: str, read: Callable[[str], Device], regions: tuple[str, ...]
 ) -> dict[str, Device]:
+    """Parse a disk or NIC setting into a device for each selector. `read` parses one device."""
     clauses = split_clauses(text)
     for selector in clauses:
         if selector.startswith(REGION):
@@ -233,6 +264,7 @@ def _devices[Device: (Disk, Card)](
 
 
 def _check_region(name: str, regions: tuple[str, ...]) -> None:
+    """Raise ValueError unless `name` is one of `regions`."""
     if name not in regions:
         advice = f"choose from: {', '.join(regions)}" if regions else "add --regions"
         raise ValueError(f"there is no region {reprlib.repr(name)}; {advice}")
@@ -246,22 +278,26 @@ def _read_rate(word: str, example: str) -> int:
         )
     refuse_thousands(word)
     number, prefix, unit = found.groups()
-    rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(1 if unit in ("B", "B/s") else 8)
+    units_per_byte = 1 if unit in ("B", "B/s") else 8
+    rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(units_per_byte)
     if not RATE_MIN <= rate <= RATE_MAX:
         raise ValueError(f"{word!r} is not from 10kB/s to 1TB/s; for no limit, write {NONE}")
     return round(rate)
 
 
 def _read_time(word: str, limit_ns: int) -> int:
+    """Parse a time such as "80ms" into ns. Raises ValueError above `limit_ns`."""
     if not _TIME.fullmatch(word):
         raise ValueError(f"{reprlib.repr(word)} is not a time with its unit, such as 80ms")
     refuse_thousands(word)
-    if (ns := round(read_quantity(word, "us") * 1000)) > limit_ns:
+    ns = round(read_quantity(word, "us") * 1000)
+    if ns > limit_ns:
         raise ValueError(f"{word!r} is longer than the limit of {limit_ns // SECOND}s")
     return ns
 
 
 def _words(text: str) -> list[str]:
+    """Split a text at its commas. An empty text or "none" has no words."""
     return [word.strip() for word in _bounded(text).split(",")] if _is_given(text) else []
 
 
@@ -270,6 +306,7 @@ def _is_given(text: str) -> bool:
 
 
 def _bounded(text: str) -> str:
+    """Return the text, or raise ValueError if it is too long to parse."""
     if len(text) > TEXT_LENGTH_MAX:
         raise ValueError(f"the text has more than {TEXT_LENGTH_MAX} characters")
     return text
@@ -277,6 +314,7 @@ def _bounded(text: str) -> str:
 
 @contextmanager
 def _about(setting: str) -> Iterator[None]:
+    """Put the name of a setting before the message of any ValueError in the block."""
     try:
         yield
     except ValueError as error:

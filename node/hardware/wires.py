@@ -41,7 +41,8 @@ _GAPS_MAX: Final = 1_024
 
 def with_headers(size: int) -> int:
     """Return the bytes of the packets that carry `size` bytes over TCP."""
-    return size + HEADERS_BYTES * -(-size // SEGMENT_BYTES)
+    packets = (size + SEGMENT_BYTES - 1) // SEGMENT_BYTES
+    return size + HEADERS_BYTES * packets
 
 
 @dataclass(slots=True)
@@ -63,21 +64,31 @@ class SharedWire[T]:
 
     def __init__(self) -> None:
         self._device = Device()
-        self._rate = self._share = self._bytes = 0
+        self._rate = 0
+        self._share = 0
+        """The bytes that a connection would have sent so far if it had always been waiting."""
+        self._bytes = 0
+        """The memory of all messages that are waiting or in flight."""
         self._queues: dict[Hashable, deque[Transfer[T]]] = {}
         self._queued = Counter[Hashable]()
+        """The memory of each connection's waiting messages."""
         self._marks: list[tuple[int, int, Hashable]] = []
-        """A heap with the first message of each queue."""
+        """A heap with the first message of each queue: the `_share` that completes it, its order, its connection."""
         self._flying: list[tuple[int, int, Transfer[T]]] = []
+        """A heap of the messages that have passed the NIC: time of arrival, order, message."""
         self._lands_ns: dict[Hashable, int] = {}
+        """When the last message in flight arrives, by connection."""
         self._gaps: deque[tuple[int, int]] = deque(maxlen=_GAPS_MAX)
+        """The beginning and the end of each recent period in which the NIC was idle."""
         self._order = count()
 
     @property
     def next_ns(self) -> int:
-        """When `due` may have something."""
-        due = self._flying[0][0] if self._flying else IDLE
-        return min(due, self._first_done_ns() - EARLY_NS) if self._marks else due
+        """The earliest time at which `due` may return a message; IDLE if the wire is empty."""
+        arrival_ns = self._flying[0][0] if self._flying else IDLE
+        if not self._marks:
+            return arrival_ns
+        return min(arrival_ns, self._first_done_ns() - EARLY_NS)
 
     def set_rate(self, rate: int, now: int) -> None:
         """Change the bytes per second, also for what waits. 0 is no limit."""
@@ -88,7 +99,8 @@ class SharedWire[T]:
         """Queue a message whose first byte came `ahead_ns` ago. Return False if too much waits."""
         self._advance(now)
         queue = self._queues.get(transfer.connection)
-        if self._bytes >= WAITING_BYTES_MAX + (0 if queue else _SMALL_BYTES_MAX):
+        bytes_max = WAITING_BYTES_MAX if queue else WAITING_BYTES_MAX + _SMALL_BYTES_MAX
+        if self._bytes >= bytes_max:
             return False
         if queue and self._queued[transfer.connection] >= CONNECTION_BYTES_MAX:
             return False
@@ -98,11 +110,12 @@ class SharedWire[T]:
         if queue:
             queue.append(transfer)
             return True
-        if not self._marks and self._device.free_ns < now:
+        if not self._marks and self._device.free_ns < now:  # the NIC was idle until now
             self._gaps.append((self._device.free_ns, now))
             self._device.free_ns = now
         self._queues[transfer.connection] = deque((transfer,))
-        self._begin(transfer, self._fill_gaps(transfer.size, now - ahead_ns) if ahead_ns else 0)
+        passed_bytes = self._fill_gaps(transfer.size, now - ahead_ns) if ahead_ns else 0
+        self._begin(transfer, passed_bytes)
         return True
 
     def due(self, now: int) -> list[Transfer[T]]:
@@ -110,53 +123,66 @@ class SharedWire[T]:
         self._advance(now, EARLY_NS)
         arrived = []
         while self._flying and self._flying[0][0] <= now:
-            at_ns, _, one = heapq.heappop(self._flying)
-            if self._lands_ns.get(one.connection) == at_ns:
-                del self._lands_ns[one.connection]
-            self._bytes -= one.size + _MESSAGE_BYTES
-            if one.asked_ns < now:
-                self._device.delivered(one.asked_ns, one.last_ns + one.distance_ns, now)
-            arrived.append(one)
+            at_ns, _, transfer = heapq.heappop(self._flying)
+            if self._lands_ns.get(transfer.connection) == at_ns:
+                del self._lands_ns[transfer.connection]
+            self._bytes -= transfer.size + _MESSAGE_BYTES
+            if transfer.asked_ns < now:
+                self._device.delivered(
+                    transfer.asked_ns, transfer.last_ns + transfer.distance_ns, now
+                )
+            arrived.append(transfer)
         return arrived
 
     def hurry(self, now: int) -> None:
         """Remove the limit, and make all messages due."""
         self.set_rate(0, now)
         self._advance(now, IDLE)
-        self._flying = [(now, next(self._order), one) for _, _, one in sorted(self._flying)]
+        self._flying = [
+            (now, next(self._order), transfer) for _, _, transfer in sorted(self._flying)
+        ]
         self._lands_ns.clear()
 
     def discard(self, is_unwanted: Callable[[T], bool], now: int) -> list[Transfer[T]]:
-        """Remove and return such messages, unless they have passed the NIC."""
+        """Remove and return the waiting messages for which `is_unwanted` is true. Those in flight stay."""
         self._advance(now)
-        marks, self._marks, removed = self._marks, [], list[Transfer[T]]()
-        for mark in marks:
-            queue, kept = self._queues.pop(mark[2]), deque[Transfer[T]]()
-            for one in queue:
-                (removed if is_unwanted(one.content) else kept).append(one)
-            if kept:
-                self._queues[mark[2]] = kept
-                if kept[0] is queue[0]:
-                    heapq.heappush(self._marks, mark)
+        removed: list[Transfer[T]] = []
+        old_marks = self._marks
+        self._marks = []
+        for mark in old_marks:
+            _, _, connection = mark
+            queue = self._queues.pop(connection)
+            kept: deque[Transfer[T]] = deque()
+            for transfer in queue:
+                if is_unwanted(transfer.content):
+                    removed.append(transfer)
                 else:
-                    self._begin(kept[0])
-        for one in removed:
-            self._bytes -= one.size + _MESSAGE_BYTES
-            self._dequeued(one)
+                    kept.append(transfer)
+            if not kept:
+                continue
+            self._queues[connection] = kept
+            if kept[0] is queue[0]:  # the message that is passing keeps its progress
+                heapq.heappush(self._marks, mark)
+            else:
+                self._begin(kept[0])
+        for transfer in removed:
+            self._bytes -= transfer.size + _MESSAGE_BYTES
+            self._dequeued(transfer)
         return removed
 
     def waiting(self, connection: Hashable) -> list[T]:
         """Return the messages of a connection that have not passed the NIC."""
-        return [one.content for one in self._queues.get(connection, ())]
+        return [transfer.content for transfer in self._queues.get(connection, ())]
 
     def queued(self) -> list[Transfer[T]]:
-        """Return those of all connections."""
-        return [one for queue in self._queues.values() for one in queue]
+        """Return the messages of all connections that have not passed the NIC."""
+        return [transfer for queue in self._queues.values() for transfer in queue]
 
     def close(self, connection: Hashable, now: int) -> None:
         """Discard the waiting messages of a connection."""
-        if own := {id(content) for content in self.waiting(connection)}:
-            self.discard(lambda content: id(content) in own, now)
+        waiting_ids = {id(content) for content in self.waiting(connection)}
+        if waiting_ids:
+            self.discard(lambda content: id(content) in waiting_ids, now)
 
     def use(self, now: int) -> DeviceUse:
         """Return the counters. A large message counts while it passes."""
@@ -164,47 +190,61 @@ class SharedWire[T]:
         return self._device.use(now)
 
     def _first_done_ns(self) -> int:
-        left = (self._marks[0][0] - self._share) * len(self._marks)
-        return self._device.free_ns + transfer_ns(left, self._rate)
+        """Return when the next message will have passed the NIC. Until then, every waiting connection sends as much."""
+        mark, _, _ = self._marks[0]
+        total_bytes = (mark - self._share) * len(self._marks)
+        return self._device.free_ns + transfer_ns(total_bytes, self._rate)
 
     def _begin(self, transfer: Transfer[T], passed: int = 0) -> None:
+        """Start sending the first message of a queue, of which `passed` bytes are already through."""
         transfer.first_ns = self._device.free_ns
         mark = self._share + transfer.size - passed
         heapq.heappush(self._marks, (mark, next(self._order), transfer.connection))
 
     def _advance(self, now: int, early_ns: int = 0) -> None:
+        """Let the NIC send until `now`. It also completes the messages that would end within `early_ns` after that."""
         while self._marks and self._first_done_ns() <= now + early_ns:
-            self._serve(self._marks[0][0] - self._share)
-            connection = heapq.heappop(self._marks)[2]
+            mark, _, connection = self._marks[0]
+            self._serve(mark - self._share)
+            heapq.heappop(self._marks)
             queue = self._queues[connection]
             self._take_off(queue.popleft())
             if queue:
                 self._begin(queue[0])
             else:
                 del self._queues[connection]
-        if self._marks and now > self._device.free_ns:
-            self._serve((now - self._device.free_ns) * self._rate // SECOND // len(self._marks))
+        if self._marks and now > self._device.free_ns:  # the rest of the time completes no message
+            total_bytes = (now - self._device.free_ns) * self._rate // SECOND
+            self._serve(total_bytes // len(self._marks))
 
     def _serve(self, share: int) -> None:
+        """Send `share` bytes of every waiting connection."""
         self._share += share
         self._device.carry(0, share * len(self._marks), self._rate)
 
-    def _dequeued(self, one: Transfer[T]) -> None:
-        self._queued[one.connection] -= one.size + _MESSAGE_BYTES
-        if not self._queued[one.connection]:
-            self._queued.pop(one.connection)
+    def _dequeued(self, transfer: Transfer[T]) -> None:
+        """Subtract a message that has left its queue from its connection's memory."""
+        self._queued[transfer.connection] -= transfer.size + _MESSAGE_BYTES
+        if not self._queued[transfer.connection]:
+            self._queued.pop(transfer.connection)
 
-    def _take_off(self, one: Transfer[T]) -> None:
-        self._dequeued(one)
-        one.last_ns = self._device.free_ns
-        at_ns = one.last_ns + (one.distance_ns or -EARLY_NS)
-        at_ns = max(at_ns, self._lands_ns.get(one.connection, at_ns))  # a distance may shrink
-        self._lands_ns[one.connection] = at_ns
-        heapq.heappush(self._flying, (at_ns, next(self._order), one))
+    def _take_off(self, transfer: Transfer[T]) -> None:
+        """Put a message that has passed the NIC in flight, until it has travelled its distance."""
+        self._dequeued(transfer)
+        transfer.last_ns = self._device.free_ns
+        at_ns = transfer.last_ns + (transfer.distance_ns or -EARLY_NS)
+        # If the distance has shrunk, the message must still not overtake an earlier one of its connection.
+        at_ns = max(at_ns, self._lands_ns.get(transfer.connection, at_ns))
+        self._lands_ns[transfer.connection] = at_ns
+        heapq.heappush(self._flying, (at_ns, next(self._order), transfer))
 
     def _fill_gaps(self, size: int, since_ns: int) -> int:
-        """Spend idle time after `since_ns` on a message. Return the bytes that have passed in it."""
-        needed_ns, found_ns = transfer_ns(size, self._rate), 0
+        """Let a message use the NIC's idle periods after `since_ns`, the newest first.
+
+        Return how many of its `size` bytes have passed in them.
+        """
+        needed_ns = transfer_ns(size, self._rate)
+        found_ns = 0
         while found_ns < needed_ns and self._gaps and self._gaps[-1][1] > since_ns:
             begin, end = self._gaps.pop()
             taken_ns = min(needed_ns - found_ns, end - max(begin, since_ns))
@@ -212,6 +252,7 @@ class SharedWire[T]:
             if begin < end - taken_ns:
                 self._gaps.append((begin, end - taken_ns))
         passed = found_ns * self._rate // SECOND
-        self._device.free_ns -= found_ns  # the time counts as busy, but is over
+        # `occupy` counts the time as busy and moves `free_ns` on. But this time is over, so go back first.
+        self._device.free_ns -= found_ns
         self._device.occupy(self._device.free_ns, passed, found_ns)
         return passed

@@ -11,7 +11,7 @@ CHANNELS: Final[tuple[Channel, ...]] = (*get_args(PeerChannel), "client", "admin
 
 
 def channel_path(run_dir: Path, node: int, channel: Channel) -> Path:
-    """Return the socket path of one channel of one node: `RUN_DIR/nI.LANE`."""
+    """Return the socket path of one channel of one node: `RUN_DIR/nI.CHANNEL`."""
     return run_dir / f"n{node}.{channel}"
 
 

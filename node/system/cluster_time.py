@@ -31,12 +31,12 @@ def unix_s() -> float:
 
 
 def publish(run_dir: Path) -> None:
-    """Let other processes follow this one. Raises OSError."""
+    """Write this process's time origin into the run directory, so that other processes can `follow` it. Raises OSError."""
     (run_dir / ORIGIN_FILE).write_text(f"{_origin_ns[0]}\n")
 
 
 def follow(run_dir: Path) -> None:
-    """Take the time of a cluster. For one on another host, take the wall clock."""
+    """Adopt the time origin in a cluster's run directory. Without one, as on another host, use the wall clock."""
     try:
         _origin_ns[0] = int((run_dir / ORIGIN_FILE).read_text())
     except OSError, ValueError:

@@ -13,14 +13,29 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final, Literal, NamedTuple
 
-_SOCK_DIAG, _BY_FAMILY, _ONE, _DUMP, _DONE, _ERROR = 4, 20, 1, 0x301, 3, 2
+_SOCK_DIAG: Final = 4  # NETLINK_SOCK_DIAG
+_BY_FAMILY: Final = 20  # SOCK_DIAG_BY_FAMILY
+_ONE: Final = 1  # NLM_F_REQUEST
+_DUMP: Final = 0x301  # NLM_F_REQUEST | NLM_F_DUMP
+_ERROR: Final = 2  # NLMSG_ERROR
+_DONE: Final = 3  # NLMSG_DONE
 _HEADER: Final = struct.Struct("=IHHII")
-_NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
-_ESTABLISHED, _SYN_SENT, _LISTEN = 1 << 1, 1 << 2, 1 << 10
+"""`nlmsghdr`: size, type, flags, sequence number and port id."""
+_ENDS: Final = struct.Struct("!4xHH16s16s")
+"""Of `inet_diag_msg`: local port, remote port, local address and remote address."""
+_STATE_AND_UNREAD: Final = struct.Struct("=xB54xI")
+_INODE: Final = struct.Struct("=68xI")
+
+# A request selects sockets by a mask with one bit for each TCP state.
+_ESTABLISHED: Final = 1 << 1
+_SYN_SENT: Final = 1 << 2
 _CLOSE_WAIT: Final = 1 << 8
+_LISTEN: Final = 1 << 10
+_NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
 MAPPED_PREFIX: Final = bytes(10) + b"\xff\xff"
 """What precedes an IPv4 address in an IPv6 socket."""
-_SHOW_PEER, _PEER = 4, 2
+_SHOW_PEER: Final = 4  # UDIAG_SHOW_PEER
+_PEER: Final = 2  # UNIX_DIAG_PEER
 
 Transport = Literal["TCP", "UDP", "Unix"]
 
@@ -52,19 +67,19 @@ def dialers(host: str, port: int) -> list[Dialer]:
     """Return the sockets that wait for an answer from an IPv4 address. Only Linux tells. Raises OSError."""
     found = []
     for family, row in _rows(socket.IPPROTO_TCP, _SYN_SENT):
-        local, remote, *ends = struct.unpack_from("!HH16s16s", row, 4)
-        source, target = (
-            x[:4] if family == socket.AF_INET else x.removeprefix(MAPPED_PREFIX) for x in ends
-        )
-        if (target, remote) == (socket.inet_aton(host), port) and len(source) == len(target):
-            found.append(Dialer(_inode(row), socket.inet_ntoa(source), local))
+        connection = _connection(family, row)
+        source = connection.local_address.removeprefix(MAPPED_PREFIX)
+        target = connection.remote_address.removeprefix(MAPPED_PREFIX)
+        is_ipv4 = len(source) == 4
+        if target == socket.inet_aton(host) and connection.remote_port == port and is_ipv4:
+            found.append(Dialer(_inode(row), socket.inet_ntoa(source), connection.local_port))
     return found
 
 
 def listening_ports() -> set[int]:
     """Return the TCP ports with a listener: all on Linux, elsewhere those of our descendants. Raises OSError."""
     with contextlib.suppress(OSError):
-        return {one.local_port for one in _tcp(_LISTEN)}
+        return {listener.local_port for listener in _tcp(_LISTEN)}
     import psutil
 
     ports: set[int] = set()
@@ -77,14 +92,26 @@ def listening_ports() -> set[int]:
 def listeners(pid: int) -> list[tuple[str, int]]:
     """Return the address and the port of each TCP listener of a process. Raises `psutil.Error`."""
     with contextlib.suppress(OSError):
-        os.stat("/proc/self/fd")
-        own, rows = {*inodes_of(pid)}, _rows(socket.IPPROTO_TCP, _LISTEN)
-        found = [(family, _connection(family, row)) for family, row in rows if _inode(row) in own]
-        return [(socket.inet_ntop(family, x.local_address), x.local_port) for family, x in found]
+        return _listeners_from_linux(pid)
     import psutil
 
-    sockets = psutil.Process(pid).net_connections("tcp")
-    return [(x.laddr.ip, x.laddr.port) for x in sockets if x.status == psutil.CONN_LISTEN]
+    return [
+        (connection.laddr.ip, connection.laddr.port)
+        for connection in psutil.Process(pid).net_connections("tcp")
+        if connection.status == psutil.CONN_LISTEN
+    ]
+
+
+def _listeners_from_linux(pid: int) -> list[tuple[str, int]]:
+    """Ask the kernel for the `listeners` of a process. Raises OSError on other systems."""
+    os.stat("/proc/self/fd")  # raises without /proc, where `inodes_of` would just find nothing
+    inodes = set(inodes_of(pid))
+    found = []
+    for family, row in _rows(socket.IPPROTO_TCP, _LISTEN):
+        if _inode(row) in inodes:
+            listener = _connection(family, row)
+            found.append((socket.inet_ntop(family, listener.local_address), listener.local_port))
+    return found
 
 
 def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
@@ -113,7 +140,7 @@ def unread_connections() -> list[Connection]:
     """Return the sockets with bytes that nobody has read, even before `accept`. Only Linux tells. Raises OSError."""
     found = []
     for family, row in _rows(socket.IPPROTO_TCP, _ESTABLISHED | _CLOSE_WAIT):
-        state, unread = struct.unpack_from("=xB54xI", row)
+        state, unread = _STATE_AND_UNREAD.unpack_from(row)
         if 1 << state == _CLOSE_WAIT:
             unread -= 1  # the kernel counts the peer's FIN as a byte
         if unread > 0:
@@ -122,34 +149,45 @@ def unread_connections() -> list[Connection]:
 
 
 def _tcp(states: int) -> Iterator[Connection]:
-    return (_connection(*one) for one in _rows(socket.IPPROTO_TCP, states))
+    """Return the TCP sockets whose state is in the mask `states`."""
+    return (_connection(family, row) for family, row in _rows(socket.IPPROTO_TCP, states))
 
 
 def _connection(family: int, row: bytes) -> Connection:
+    """Decode the addresses and ports of an `inet_diag_msg`."""
     size = 4 if family == socket.AF_INET else 16
-    local, remote = struct.unpack_from("!HH", row, 4)
-    return Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote)
+    local_port, remote_port, local_address, remote_address = _ENDS.unpack_from(row)
+    return Connection(local_address[:size], local_port, remote_address[:size], remote_port)
 
 
 def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
+    """Return the pid of each socket of some processes. psutil does not know the peers of Unix sockets."""
     import psutil
 
+    if transport == "Unix":
+        return {}
     found = {}
-    for pid in pids if transport != "Unix" else ():
+    for pid in pids:
         with contextlib.suppress(psutil.Error):  # it has ended
-            for one in psutil.Process(pid).net_connections("tcp" if transport == "TCP" else "udp"):
-                local, remote = (getattr(end, "port", 0) for end in (one.laddr, one.raddr))
+            connections = psutil.Process(pid).net_connections(
+                "tcp" if transport == "TCP" else "udp"
+            )
+            for connection in connections:
+                local = getattr(connection.laddr, "port", 0)
+                remote = getattr(connection.raddr, "port", 0)
                 if local:
                     found[OpenSocket(transport, local, remote)] = pid
     return found
 
 
 def _from_linux(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
-    os.stat("/proc/self/fd")
+    """Return the pid of every socket of the machine; 0 if it belongs to none of `pids`. Raises OSError."""
+    os.stat("/proc/self/fd")  # raises without /proc, where `inodes_of` would just find nothing
     # Descriptors first: a socket that is closed between the two steps must not seem to be a stranger's.
     owners = {inode: pid for pid in pids for inode in inodes_of(pid)}
     found: dict[OpenSocket, int] = {}
-    for inode, local, remote in _unix() if transport == "Unix" else _internet(transport):
+    sockets = _unix() if transport == "Unix" else _internet(transport)
+    for inode, local, remote in sockets:
         key = OpenSocket(transport, local, remote)
         if inode and not found.get(key):
             found[key] = owners.get(inode, 0)
@@ -165,13 +203,14 @@ def inodes_of(pid: int) -> Iterator[int]:
             except FileNotFoundError:
                 continue
             if target.startswith("socket:["):
-                yield int(target[8:-1])
+                yield int(target.removeprefix("socket:[").removesuffix("]"))
 
 
 def _internet(transport: Transport) -> Iterator[tuple[int, int, int]]:
+    """Yield the inode, the local port and the remote port of each TCP or UDP socket."""
     protocol = socket.IPPROTO_TCP if transport == "TCP" else socket.IPPROTO_UDP
     for _, row in _rows(protocol, _NOT_TIME_WAIT):
-        local, remote = struct.unpack_from("!HH", row, 4)
+        local, remote, _, _ = _ENDS.unpack_from(row)
         yield _inode(row), local, remote
 
 
@@ -183,18 +222,23 @@ def _rows(protocol: int, states: int) -> Iterator[tuple[int, bytes]]:
 
 
 def _inode(row: bytes) -> int:
-    return int(struct.unpack_from("=I", row, 68)[0])
+    """Return the inode of the socket that an `inet_diag_msg` describes."""
+    (inode,) = _INODE.unpack_from(row)
+    return int(inode)
 
 
 def _unix() -> Iterator[tuple[int, int, int]]:
-    """Read each `unix_diag_msg`, and its first attribute."""
-    for row in _dump(struct.pack("=B3xI4xI8x", socket.AF_UNIX, _ESTABLISHED, _SHOW_PEER)):
+    """Yield the inode, the local end and the remote end of each connected Unix socket. The ends are inodes too."""
+    request = struct.pack("=B3xI4xI8x", socket.AF_UNIX, _ESTABLISHED, _SHOW_PEER)  # `unix_diag_req`
+    for row in _dump(request):
+        # A `unix_diag_msg` and its first attribute. The padding stands in for a missing attribute.
         inode, attribute, peer = struct.unpack_from("=4xI10xHI", row.ljust(24, b"\0"))
         if attribute == _PEER:
             yield inode, inode, peer
 
 
 def _dump(request: bytes) -> Iterator[bytes]:
+    """Yield a row for each socket that matches a request, over a new netlink socket."""
     with open_kernel() as kernel:
         yield from ask_kernel(kernel, request)
 
@@ -211,15 +255,17 @@ def ask_kernel(kernel: socket.socket, request: bytes, *, is_exact: bool = False)
     flags = _ONE if is_exact else _DUMP
     kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, flags, 0, 0) + request)
     while True:
-        answer, at = kernel.recv(1 << 16), 0
+        answer = kernel.recv(1 << 16)
+        at = 0
         while at < len(answer):
             size, kind, *_ = _HEADER.unpack_from(answer, at)
             row = answer[at + _HEADER.size : at + size]
             if kind in (_DONE, _ERROR):
-                if code := -struct.unpack_from("=i", row)[0]:
-                    raise OSError(code, os.strerror(code))
+                (negative_errno,) = struct.unpack_from("=i", row)
+                if negative_errno:
+                    raise OSError(-negative_errno, os.strerror(-negative_errno))
                 return
             yield row
-            at += (size + 3) & ~3
+            at += (size + 3) & ~3  # messages are aligned to 4 bytes
         if is_exact:
             return

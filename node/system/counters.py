@@ -27,10 +27,12 @@ def cpu_model() -> str:
 def cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process and all its threads. On Linux, psutil has it only in steps of 10 ms."""
     if sys.platform == "linux" and os.path.exists("/proc/self/stat"):
-        return time.clock_gettime(~pid << 3 | 2)  # the number that `clock_getcpuclockid` returns
+        cpu_clock = ~pid << 3 | 2  # what `clock_getcpuclockid` returns; Python lacks that call
+        return time.clock_gettime(cpu_clock)
     import psutil
 
-    return float(sum(psutil.Process(pid).cpu_times()[:2]))
+    times = psutil.Process(pid).cpu_times()
+    return float(times.user + times.system)
 
 
 def busy_seconds(pid: int) -> float | None:
@@ -89,9 +91,13 @@ def device_written_bytes(path: Path) -> int | None:
     """Return what the device of a file has written; None on tmpfs, overlayfs and btrfs."""
     device = path.stat().st_dev
     counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    return int(counters.read_text().split()[6]) * _SECTOR_BYTES if counters.exists() else None
+    if not counters.exists():
+        return None
+    sectors_written = int(counters.read_text().split()[6])
+    return sectors_written * _SECTOR_BYTES
 
 
 def _fields(path: str) -> dict[str, str]:
+    """Read a file of /proc whose lines have the form "name: value"."""
     lines = (line.partition(":") for line in Path(path).read_text("utf-8", "replace").splitlines())
     return {name.strip(): value.strip() for name, _, value in lines}

@@ -10,11 +10,16 @@ from node.system.machine import DESCRIPTORS_MAX, descriptors_in_use
 
 NODE_SPARE: Final = 128
 """Descriptors that a node needs beyond its own: for clients, segments and snapshots."""
+_BASE: Final = 28
+_PER_NODE: Final = 15
+_PER_ENGINE: Final = 8
+"""Each group has its own engine on disk."""
 
 
 def of_node(nodes: int, engine: str = "memory", groups: int = 0) -> int:
     """Return the descriptors of a node or a supervisor for its own sockets and files, at most."""
-    return 28 + 15 * nodes + (0 if engine == "memory" else 8 * groups)
+    engine_files = 0 if engine == "memory" else _PER_ENGINE * groups
+    return _BASE + _PER_NODE * nodes + engine_files
 
 
 def shortage(sockets: int) -> str:

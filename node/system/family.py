@@ -1,7 +1,7 @@
 """Finds the descendants of a process that leads a session.
 
 They inherit its session. A wrapper such as `setsid` leaves it, so `Family` also follows the parents. A process that
-has left the session and lost its parent before the first look is found only if the root adopts orphans.
+has left the session and lost its parent before the first scan is found only if the root adopts orphans.
 """
 
 from __future__ import annotations
@@ -23,18 +23,23 @@ class Family:
         """`strangers` saves time: the pids that existed before the root had a child."""
         self._root = root
         self._members = {root}
-        self._listed = self._seen = set(strangers)
+        self._listed = set(strangers)
+        """The pids that existed at the last scan."""
+        self._seen = set(self._listed)
+        """The pids that two scans have examined. Later scans skip them."""
         self._has_watchdog = not kernel_ends_orphans()
 
     def members(self) -> set[int]:
         """Return the living descendants.
 
-        Only new processes are examined, but each of them twice: its parent may have ended during the first look.
+        Only new processes are examined, but each of them twice: its parent may have ended during the first scan.
         """
         living = set(psutil.pids())
         origins = {pid: _parent_and_session(pid) for pid in living - self._seen}
-        self._seen, self._listed = living & self._listed, living
-        self._members &= living | {self._root}  # its session outlives it
+        self._seen = living & self._listed
+        self._listed = living
+        self._members &= living | {self._root}  # the root stays, because its session outlives it
+        # Add the processes whose parent or session is a member, one generation at a time.
         while found := {pid for pid, origin in origins.items() if origin & self._members}:
             self._members |= found
             origins = {pid: origin for pid, origin in origins.items() if pid not in found}
@@ -42,16 +47,20 @@ class Family:
         return {pid for pid in members if not (self._has_watchdog and _is_watchdog(pid))}
 
     def attached(self) -> set[int]:
-        """Return `members` of a living root that adopts orphans, without listing all processes if possible.
+        """Return the living descendants as `members` does, but without listing all processes if possible.
 
-        It can miss a new process while that one changes its parent. The next call finds it.
+        The root must be alive and adopt orphans. A new process can be missed while it changes its parent;
+        the next call finds it.
         """
-        if self._has_watchdog or not (found := _descendants(self._root)):
+        found = set[int]() if self._has_watchdog else _descendants(self._root)
+        if not found:
             return self.members()
         known = self._members | found
-        for pid in filter(psutil.pid_exists, known - found - {self._root}):
+        missed = known - found - {self._root}
+        for pid in filter(psutil.pid_exists, missed):
             # While the root was frozen, a stranger may have got the pid of a member that had ended.
-            if not (origin := _parent_and_session(pid) - {pid}) or origin & known:
+            origin = _parent_and_session(pid) - {pid}
+            if not origin or origin & known:
                 found.add(pid)
         self._members = found | {self._root}
         return found
@@ -67,8 +76,8 @@ class Family:
                 os.killpg(group, number)
 
     def terminate(self) -> None:
-        """Ask the descendants to end. For the root, which may have been frozen since its last look."""
-        self.attached()
+        """Send SIGTERM to the descendants. The root itself calls this."""
+        self.attached()  # refreshes the members, because the root may have been frozen since the last scan
         self.signal(signal.SIGTERM)
 
     def kill(self) -> None:
@@ -85,6 +94,7 @@ class Family:
 
 
 def _groups(pids: Iterable[int]) -> set[int]:
+    """Return the process groups of those of `pids` that still exist."""
     groups = set()
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
@@ -104,27 +114,33 @@ def children_of(pid: int) -> list[psutil.Process]:
 
 
 def _descendants(root: int) -> set[int]:
-    """Follow Linux's lists of children. Empty on a system without them."""
-    found, waiting = set[int](), [root]
+    """Return the descendants of a process, from Linux's lists of children. Empty on a system without them."""
+    found: set[int] = set()
+    waiting = [root]
     while waiting:
-        tasks, children = f"/proc/{waiting.pop()}/task", set[int]()
-        with contextlib.suppress(OSError):  # the process has ended
-            for thread in os.listdir(tasks):
-                with (
-                    contextlib.suppress(OSError),
-                    open(f"{tasks}/{thread}/children", "rb", 0) as file,
-                ):
-                    children.update(map(int, file.read().split()))
+        children = _children(waiting.pop())
         waiting += children - found
         found |= children
     return found
 
 
+def _children(pid: int) -> set[int]:
+    """Return the direct children of a process. Linux lists them for each of its threads."""
+    children: set[int] = set()
+    tasks = f"/proc/{pid}/task"
+    with contextlib.suppress(OSError):  # the process has ended
+        for thread in os.listdir(tasks):
+            with contextlib.suppress(OSError), open(f"{tasks}/{thread}/children", "rb", 0) as file:
+                children.update(map(int, file.read().split()))
+    return children
+
+
 def _parent_and_session(pid: int) -> set[int]:
+    """Return the pid of a process's parent and the id of its session; nothing if it has ended."""
     try:
         with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/stat", "rb", 0) as file:
             fields = file.read().rpartition(b")")[2].split()  # psutil would read this three times
-            return set(map(int, fields[1:4:2]))
+            return set(map(int, fields[1:4:2]))  # after the name: state, parent, group, session
         # macOS lists its kernel as pid 0, which `getsid` takes for the caller.
         return {psutil.Process(pid).ppid(), os.getsid(pid)} if pid else set()
     except OSError, psutil.Error:  # it has ended

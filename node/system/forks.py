@@ -54,8 +54,11 @@ def opened(path: os.PathLike[str]) -> Iterator[int]:
 
 
 class _ParentsBlock[T](contextlib.AbstractContextManager[T]):
+    """Wraps a context manager, so that only the process that created it runs its clean-up."""
+
     def __init__(self, block: contextlib.AbstractContextManager[T]) -> None:
-        self._block, self._pid = block, os.getpid()
+        self._block = block
+        self._pid = os.getpid()
 
     def __enter__(self) -> T:
         __tracebackhide__ = True
@@ -85,9 +88,11 @@ def ended_by_parent[**P, T](
 
 
 def _drop_in_child() -> None:
+    """In a forked child, replace every withheld descriptor by /dev/null."""
     POSTPONED.release()
     if _withheld:
-        os.close(spare := _withheld.pop())  # so the child needs no free descriptor
+        spare = _withheld.pop()
+        os.close(spare)  # so the next line succeeds even if no descriptor was free
         null = os.open(os.devnull, os.O_RDWR)
         numbers = {spare, *_withheld}
         _withheld.clear()

@@ -35,8 +35,10 @@ def guarded_process(
         try:
             yield child
         finally:
-            # A running child may have left the group for one of its own.
-            for target in (group, child.pid) if child.returncode is None else (group,):
+            groups = [group]
+            if child.returncode is None:  # a running child may have moved to a group of its own
+                groups.append(child.pid)
+            for target in groups:
                 with contextlib.suppress(ProcessLookupError, PermissionError):  # it is empty
                     os.killpg(target, signal.SIGKILL)
             child.kill()
@@ -51,7 +53,8 @@ class Descendants:
 
     def __init__(self) -> None:
         assert os.getsid(0) == os.getpid()
-        self._family, self._guard = Family(os.getpid(), psutil.pids()), GroupGuard()
+        self._family = Family(os.getpid(), psutil.pids())
+        self._guard = GroupGuard()
         self._children: dict[int, subprocess.Popen[bytes]] = {}
         self._lock = threading.Lock()
         self.waiting = threading.Lock()
@@ -71,7 +74,9 @@ class Descendants:
     def reap(self) -> None:
         """Reap the processes that have ended."""
         with self._lock:
-            self._children = {pid: x for pid, x in self._children.items() if x.poll() is None}
+            self._children = {
+                pid: child for pid, child in self._children.items() if child.poll() is None
+            }
             if self.waiting.acquire(blocking=False):
                 for pid, code in reap_children().items():
                     if pid in self._children:
@@ -81,7 +86,8 @@ class Descendants:
     def guard(self) -> bool:
         """Guard new process groups. Tell whether any group is left."""
         with self._lock:
-            self._guard.guard(groups := self._family.groups())
+            groups = self._family.groups()
+            self._guard.guard(groups)
         return bool(groups)
 
     def pids(self) -> set[int]:

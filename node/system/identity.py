@@ -22,7 +22,8 @@ def file_identity(path: Path) -> tuple[int, int] | None:
     Neither suffices alone: Linux reuses inode numbers at once, and macOS lets a copy set its birth time.
     """
     status = path.stat()
-    if (born_s := getattr(status, "st_birthtime", 0)) > 0:
+    born_s = getattr(status, "st_birthtime", 0)  # Linux has it only in `statx`
+    if born_s > 0:
         return status.st_ino, int(born_s * 1e9)
     found = ctypes.create_string_buffer(_STATX.size)
     try:

@@ -86,7 +86,11 @@ def run_only_when_idle() -> None:
 
 def written_by_this_thread() -> int:
     """Return the bytes that this thread has written, or 0 if the system does not count them by thread."""
-    return (_writes("/proc/thread-self/io") or (0, 0))[0]
+    writes = _writes("/proc/thread-self/io")
+    if writes is None:
+        return 0
+    written_bytes, _ = writes
+    return written_bytes
 
 
 _written_by_children = 0
@@ -105,11 +109,14 @@ def written_to_files() -> int | None:
     Taking 8 bytes off every call removes those, so an idle node shows no writes.
     """
     writes = _writes("/proc/self/io")
-    return None if writes is None else writes[0] - 8 * writes[1] + _written_by_children
+    if writes is None:
+        return None
+    written_bytes, calls = writes
+    return written_bytes - 8 * calls + _written_by_children
 
 
 def _writes(path: str) -> tuple[int, int] | None:
-    """Return bytes and calls: `wchar` and `syscw` of proc(5)."""
+    """Return the written bytes and the write calls in an `io` file of /proc (`wchar`, `syscw`); None without the file."""
     try:
         descriptor = os.open(path, os.O_RDONLY)
     except OSError:

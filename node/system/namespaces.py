@@ -20,12 +20,14 @@ _UP: Final = 0x41
 
 
 def leave_the_machine() -> None:
-    """Move this process, which must have only one thread, to where it may make namespaces. Raises OSError.
+    """Move this process into a new network namespace, in which it may make further ones. Raises OSError.
 
-    A user keeps the same ids there, because PostgreSQL and others refuse to run as root. Root needs no user
-    namespace, which would take away its access to the files of other users.
+    The process must have only one thread. An ordinary user also needs a new user namespace, and keeps the same
+    ids there, because PostgreSQL and others refuse to run as root. Root gets no user namespace, which would
+    take away its access to the files of other users.
     """
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     try:
         libc.call("unshare", _NEW_NET)
     except PermissionError:

@@ -30,7 +30,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 
 def kernel_ends_orphans() -> bool:
-    """Tell whether this system has Linux's calls for that, and so needs no watchdog."""
+    """Tell whether the kernel can kill a process when its parent ends, as Linux can. Then no watchdog is needed."""
     return hasattr(fcntl, "F_SETSIG") and libc.find("prctl") is not None
 
 
@@ -53,6 +53,7 @@ def parent_is_alive(parent_pid: int) -> bool:
 
 
 def _follow(parent_pid: int) -> None:
+    """Wait until the parent has ended, and then kill this process."""
     while parent_is_alive(parent_pid):
         time.sleep(_PARENT_CHECK_S)
     os.kill(os.getpid(), signal.SIGKILL)
@@ -65,7 +66,7 @@ def adopt_orphans() -> None:
 
 
 def leave_orphans() -> None:
-    """End `adopt_orphans`. Those that were adopted stay."""
+    """Stop adopting orphans (`adopt_orphans`). Those that were already adopted remain our children."""
     if kernel_ends_orphans():
         _prctl(_PR_SET_CHILD_SUBREAPER, 0)
 
@@ -74,8 +75,11 @@ def reap_children() -> dict[int, int]:
     """Reap all children that have ended. Return the exit code of each pid, or its signal below zero."""
     codes = {}
     with contextlib.suppress(ChildProcessError):  # no child is left
-        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            codes[ended[0]] = os.waitstatus_to_exitcode(ended[1])
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if not pid:  # the remaining children are running
+                break
+            codes[pid] = os.waitstatus_to_exitcode(status)
     return codes
 
 
@@ -91,7 +95,7 @@ class Watchdog:
         self._pids: Set[int] = frozenset()
 
     def guard(self, pids: Set[int]) -> None:
-        """Replace the list; a number below zero is a process group. Raises OSError.
+        """Set the pids to kill when this process ends. A number below zero is a process group. Raises OSError.
 
         Call it after each SIGCHLD: a reaped pid must leave the list, and a shell that was killed is replaced.
         """
@@ -119,9 +123,10 @@ class Watchdog:
         if self._shell is not None:
             assert self._shell.stdin is not None
             forks.forget(self._shell.stdin.fileno())
-            self._shell.send_signal(signal.SIGCONT)
-            self._shell.communicate()
-        self._shell, self._pids = None, frozenset()
+            self._shell.send_signal(signal.SIGCONT)  # in case it is frozen
+            self._shell.communicate()  # closes its stdin, at which it kills them
+        self._shell = None
+        self._pids = frozenset()
 
 
 class GroupGuard:
@@ -132,16 +137,19 @@ class GroupGuard:
         self._pairs: dict[int, tuple[int, int]] = {}
 
     def guard(self, groups: Set[int], pids: Set[int] = frozenset()) -> None:
-        """Replace the groups and the single processes. Leave one out only when it has ended. Raises OSError."""
-        groups = groups | {-pid for pid in pids}
+        """Set the process groups and the single processes to kill when this process ends. Raises OSError.
+
+        Leave one out of a later call only after it has ended: on Linux, dropping it kills it.
+        """
+        targets = groups | {-pid for pid in pids}  # as for `kill_at_exit`, a process is below zero
         if self._watchdog is not None:
-            self._watchdog.guard({-group for group in groups})
+            self._watchdog.guard({-target for target in targets})  # there, a group is below zero
             return
-        for group in self._pairs.keys() - groups:
-            for end in self._pairs.pop(group):
+        for target in self._pairs.keys() - targets:
+            for end in self._pairs.pop(target):
                 forks.close(end)
-        for group in groups - self._pairs.keys():
-            self._pairs[group] = kill_at_exit(group)
+        for target in targets - self._pairs.keys():
+            self._pairs[target] = kill_at_exit(target)
 
     def close(self) -> None:
         """Kill the listed groups now."""
@@ -151,9 +159,10 @@ class GroupGuard:
 
 
 def kill_at_exit(group: int) -> tuple[int, int]:
-    """Return a pair of sockets for `forks.close`. When one of them closes, Linux sends SIGKILL to a process group.
+    """Have Linux kill a process group when this process ends. A number below zero is a single process.
 
-    A number below zero is a single process.
+    Return a pair of connected sockets, for `forks.close`. When either closes, the kernel signals the owner of
+    the other one. That owner is the group, and the signal is SIGKILL.
     """
     with forks.POSTPONED:
         first, second = (forks.withhold(end.detach()) for end in socket.socketpair())

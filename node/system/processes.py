@@ -61,7 +61,8 @@ class Process:
         """
         began = monotonic()
         while not self.has_ended():
-            if (waited_s := monotonic() - began) >= timeout_s:
+            waited_s = monotonic() - began
+            if waited_s >= timeout_s:
                 return False
             step_s = min(max(_ZOMBIE_CHECK_S_MIN, waited_s / 10), _ZOMBIE_CHECK_S_MAX)
             with contextlib.suppress(psutil.TimeoutExpired):
@@ -82,9 +83,10 @@ def is_frozen(pid: int) -> bool:
 
 
 def set_soft_limit(pid: int, kind: int, soft: int | None = None) -> int:
-    """Set a soft limit of the module `resource`, at most to the hard one. Return the one before.
+    """Set a soft resource limit of a process, at most to its hard limit. Return the previous soft limit.
 
-    None changes nothing. Raises OSError, also on a system that cannot limit another process.
+    `kind` is a constant of the module `resource`. With `soft` None, this only reads the limit.
+    Raises OSError, also on a system that cannot limit another process.
     """
     if sys.platform == "linux" and hasattr(resource, "prlimit"):
         before, hard = resource.prlimit(pid, kind)
@@ -134,7 +136,7 @@ def show_command(words: Sequence[str], name: str = "") -> None:
 
 
 def sees_another(pid: int, path: Path) -> bool:
-    """Tell whether a process has another file at an absolute path than we have. Only Linux can tell."""
+    """Tell whether an absolute path names another file for process `pid` than for us, as in a container. Only Linux can tell."""
     try:
         return not path.samefile(f"/proc/{pid}/root{path}")
     except OSError:

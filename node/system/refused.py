@@ -32,7 +32,7 @@ _FLUSH_S: Final = 1.0
 
 
 class RefusedConnections:
-    """For one thread at a time."""
+    """Observes the refused connections to one address. For one thread at a time."""
 
     def __init__(self, host: str) -> None:
         """Observe the connections to an IPv4 address. Raises OSError, always outside Linux."""
@@ -68,7 +68,10 @@ class RefusedConnections:
                 yield port
 
     def remaining_ports(self) -> Iterator[int]:
-        """Yield what has happened until now. The kernel reports late, so a refusal of our own marks the end."""
+        """Yield the ports of all connections that were refused until now.
+
+        The kernel reports them with a delay. So this makes a refused connection of its own, and reads until that one appears.
+        """
         with socket.socket() as closed:
             closed.bind((self._host, 0))
             with socket.socket() as caller:
@@ -81,10 +84,12 @@ class RefusedConnections:
 
 
 def _was_never_acked(event: bytes) -> bool:
+    """Tell whether the `tcp_info` in an event shows that the peer acknowledged nothing, not even the SYN."""
     at = _EVENT.size
     while at < len(event):
         size, kind = _ATTRIBUTE.unpack_from(event, at)
         if kind == _INET_DIAG_INFO:
-            return not _BYTES_ACKED.unpack_from(event, at + _ATTRIBUTE.size)[0]
-        at += (size + 3) & ~3
+            (bytes_acked,) = _BYTES_ACKED.unpack_from(event, at + _ATTRIBUTE.size)
+            return not bytes_acked
+        at += (size + 3) & ~3  # attributes are aligned to 4 bytes
     return False

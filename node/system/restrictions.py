@@ -22,6 +22,7 @@ class Restrictions:
         return "Seccomp:\t2" in self._text("self/status")
 
     def _text(self, name: str) -> str:
+        """Return the text of a file below `proc`; "" if it cannot be read."""
         with contextlib.suppress(OSError):
             return (self.proc / name).read_text("utf-8", "replace")
         return ""

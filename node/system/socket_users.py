@@ -26,8 +26,11 @@ _WANTED: Final = struct.Struct("=BBxxI4s16s16sI8s")
 """`inet_diag_req_v2`: family, protocol, states, ports, addresses, interface and cookie."""
 _FOUND: Final = struct.Struct("=xB62xII")
 """Of `inet_diag_msg`: state, user and inode."""
-_ANY_STATE, _ANY_COOKIE, _LOOPBACK_INTERFACE = 0xFFFF_FFFF, b"\xff" * 8, 1
-_SYN_SENT, _LISTEN = 2, 10
+_ANY_STATE: Final = 0xFFFF_FFFF
+_ANY_COOKIE: Final = b"\xff" * 8
+_LOOPBACK_INTERFACE: Final = 1
+_SYN_SENT: Final = 2
+_LISTEN: Final = 10
 
 
 class SocketUsers:
@@ -41,7 +44,9 @@ class SocketUsers:
             kernel = open_kernel()
             weakref.finalize(self, kernel.close)
             no_sockets = struct.pack("=BB54x", socket.AF_INET, socket.IPPROTO_TCP)
-            list(ask_kernel(kernel, no_sockets))
+            list(
+                ask_kernel(kernel, no_sockets)
+            )  # raises if the kernel does not answer such requests
             self._kernel = kernel
 
     def user_of(self, caller: Address, own: Address) -> User:
@@ -54,11 +59,22 @@ class SocketUsers:
             return "closed" if error.errno == errno.ENOENT else "unknown"
 
     def _look_up(self, kernel: socket.socket, caller: Address, own: Address) -> User:
-        """This also finds an IPv6 socket with a mapped IPv4 address, such as Java's."""
+        """Ask Linux for the user of the caller's socket. Raises OSError if there is no such socket.
+
+        This also finds an IPv6 socket with a mapped IPv4 address, such as Java's.
+        """
+        caller_host, caller_port = caller
+        own_host, own_port = own
         request = _WANTED.pack(
-            socket.AF_INET, socket.IPPROTO_TCP, _ANY_STATE, struct.pack("!HH", caller[1], own[1]),
-            socket.inet_aton(caller[0]), socket.inet_aton(own[0]), _LOOPBACK_INTERFACE, _ANY_COOKIE,
-        )  # fmt: skip
+            socket.AF_INET,
+            socket.IPPROTO_TCP,
+            _ANY_STATE,
+            struct.pack("!HH", caller_port, own_port),
+            socket.inet_aton(caller_host),
+            socket.inet_aton(own_host),
+            _LOOPBACK_INTERFACE,
+            _ANY_COOKIE,
+        )
         state, user, inode = _FOUND.unpack_from(next(ask_kernel(kernel, request, is_exact=True)))
         if state in (_SYN_SENT, _LISTEN):  # another socket has taken the caller's port
             return "closed"
@@ -69,13 +85,15 @@ class SocketUsers:
         return int(user)
 
     def _search_processes(self, caller: Address, own: Address) -> User:
+        """Find the caller's socket among those of all processes that we may examine, and return that process's user."""
         import psutil
 
-        for pid in sorted(psutil.pids(), key=lambda x: (x != self._last_pid, -x)):
+        # The likeliest first: the last caller, and then the newest processes.
+        for pid in sorted(psutil.pids(), key=lambda pid: (pid != self._last_pid, -pid)):
             with contextlib.suppress(psutil.Error):  # it has ended, or is another user's
                 process = psutil.Process(pid)
-                for one in process.net_connections("tcp"):
-                    if _is_same(one.laddr, caller) and _is_same(one.raddr, own):
+                for connection in process.net_connections("tcp"):
+                    if _is_same(connection.laddr, caller) and _is_same(connection.raddr, own):
                         self._last_pid = pid
                         return int(process.uids().effective)
         return "unknown"
@@ -86,15 +104,18 @@ def _is_same(listed: tuple[str, int] | tuple[()], address: Address) -> bool:
 
     An IPv6 socket that is connected to 127.0.0.1 has the address ::ffff:127.0.0.1 on Linux, and ::127.0.0.1 on macOS.
     """
-    if not listed or listed[1] != address[1]:  # a listener has no remote end
+    if not listed:  # a listener has no remote end
         return False
-    wanted = address[0]
-    return ip_address(listed[0]) in map(ip_address, (wanted, f"::ffff:{wanted}", f"::{wanted}"))
+    listed_host, listed_port = listed
+    host, port = address
+    spellings = (host, f"::ffff:{host}", f"::{host}")
+    return listed_port == port and ip_address(listed_host) in map(ip_address, spellings)
 
 
 def _id_of_unmapped_users() -> int | None:
     """Return the one id under which a user namespace shows all users that it does not map, if there are any."""
     with contextlib.suppress(OSError):  # this system has no namespaces
+        # Each line has a first id inside, a first id outside, and a count.
         counts = Path("/proc/self/uid_map").read_text().split()[2::3]
         if sum(map(int, counts)) < 0xFFFF_FFFF:
             return int(Path("/proc/sys/kernel/overflowuid").read_text())

@@ -53,16 +53,16 @@ def open_before_accept_s(connection: socket.socket) -> float:
 
     if not _IS_LINUX or (option := getattr(socket, "TCP_INFO", None)) is None:
         return 0.0
-    times = struct.Struct(
-        "44xI8xI"
-    )  # ms since it was made (nothing was sent), and since its last packet
+    # Of `tcp_info`: the ms since we last sent data, and since the caller's last packet.
+    # We have sent nothing yet, so the first is the age of the connection.
+    times = struct.Struct("44xI8xI")
     try:
-        age_ms, silent_ms = times.unpack(
-            connection.getsockopt(socket.IPPROTO_TCP, option, times.size)
-        )
+        tcp_info = connection.getsockopt(socket.IPPROTO_TCP, option, times.size)
+        age_ms, silent_ms = times.unpack(tcp_info)
     except OSError, struct.error:
         return 0.0
-    return float(age_ms - silent_ms if peer_has_closed(connection) else age_ms) / 1000
+    open_ms = age_ms - silent_ms if peer_has_closed(connection) else age_ms
+    return float(open_ms) / 1000
 
 
 def peer_has_closed(connection: socket.socket) -> bool:

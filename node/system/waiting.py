@@ -34,7 +34,11 @@ def writable[File: int | _HasFileno](files: Iterable[File], timeout_s: float | N
 def _ready[File: int | _HasFileno](
     files: list[File], event: int, timeout_s: float | None
 ) -> list[File]:
-    """Use select(2) where it can be used: on macOS, poll(2) and kqueue do not support terminals."""
+    """Wait until some of the files are ready for `event`, and return those.
+
+    This prefers select(2), because on macOS poll(2) and kqueue do not support terminals. Only descriptors
+    from FD_SETSIZE on, which select(2) cannot take, need poll(2).
+    """
     timeout_s = None if timeout_s is None else max(0, timeout_s)
     numbers = [_number(file) for file in files]
     if max(numbers, default=0) < _FD_SETSIZE:
@@ -62,7 +66,8 @@ class ReadPoller:
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
-        self.unregister, self.close = self._selector.unregister, self._selector.close
+        self.unregister = self._selector.unregister
+        self.close = self._selector.close
 
     def register(self, fd: int, _events: int) -> None:
         """Watch a descriptor. The events must be `READABLE`."""
