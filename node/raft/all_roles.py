@@ -40,7 +40,8 @@ _FOLLOWER, _LEADER = Role.FOLLOWER, Role.LEADER
 
 def assert_invariants(state: State) -> None:
     """Check the state on which every write and message of a `Ready` is based."""
-    log, last_index = state.log, state.log.last_index
+    log = state.log
+    last_index = log.last_index
     assert log.start.index <= state.commit <= last_index, "the commit index is within the log"
     assert state.durable_index <= last_index, "only entries of the log count as durable"
     assert state.release_limit <= state.commit, "only committed entries may be released"
@@ -49,8 +50,9 @@ def assert_invariants(state: State) -> None:
     leads = state.leadership is not None
     assert leads == (state.role is _LEADER), "only a leader has the leader's state"
     assert leads == (state.leader == state.config.node), "a leader follows no other"
-    counts = state.tally is not None or state.pre_tally is not None
-    assert counts != (leads or state.role is _FOLLOWER), "only candidates count votes"
+    counts_votes = state.tally is not None or state.pre_tally is not None
+    campaigns = not leads and state.role is not _FOLLOWER
+    assert counts_votes == campaigns, "only candidates count votes"
 
 
 # ---- terms and roles (§5.1) ------------------------------------------------------------------
@@ -64,14 +66,13 @@ def on_later_term(state: State, term: Term, now: int) -> None:
 
 def answer_stale(state: State, message: Message) -> None:
     """Tell an old leader or candidate our term. Ignore old replies."""
-    why = f"your term {message.term} is over, I am in term {state.term}"
+    reason = f"your term {message.term} is over, I am in term {state.term}"
     if isinstance(message, Append | Heartbeat):
         refusal = AppendReply(*head(state, message.sender), False, NO_INDEX, NO_INDEX, NO_TERM)
-        state.outbox.send_after_sync.append(explained(state, refusal, why))
+        state.outbox.send_after_sync.append(explained(state, refusal, reason))
     elif isinstance(message, Vote):
-        state.outbox.send_after_sync.append(
-            explained(state, VoteReply(*head(state, message.sender), False), why)
-        )
+        refused_vote = VoteReply(*head(state, message.sender), False)
+        state.outbox.send_after_sync.append(explained(state, refused_vote, reason))
 
 
 def enter_term(state: State, term: Term, vote: NodeId) -> None:
@@ -101,12 +102,16 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
     state.leader = leader
     state.quiescent = False
     state.elected_by = ()
-    state.tally = state.pre_tally = None
+    state.tally = None
+    state.pre_tally = None
     if role is _LEADER:
         return
     state.heard_at = now
-    # Without PreVote, a refusal must leave the timer alone (figure 2), or each split vote starts all timers together.
-    if state.config.pre_vote or role is not _FOLLOWER or leader != NO_NODE or not had_timer:
+    # Without PreVote, a node that only learns of a later term leaves its timer running (figure 2).
+    # Otherwise each split vote would restart all timers together.
+    follows_nobody = role is _FOLLOWER and leader == NO_NODE
+    keeps_timer = had_timer and follows_nobody and not state.config.pre_vote
+    if not keeps_timer:
         state.reset_election_timer(now)
 
 
@@ -137,7 +142,8 @@ def commit_up_to(state: State, index: int) -> None:
         fields = {"index": index, "entries": index - state.commit}
         state.outbox.remarks.add(Remark(state.config.group, "commit", fields))
     state.commit = Index(index)
-    state.outbox.new_hard_state |= state.memberships.forget_before(state.commit)
+    if state.memberships.forget_before(state.commit):
+        state.outbox.new_hard_state = True
 
 
 def take_membership(state: State, batch: Batch) -> None:
@@ -186,7 +192,7 @@ def wake(state: State, now: int) -> None:
 
 
 def heard_of(state: State, node: NodeId) -> int:
-    """Return when `node` was last heard in any group. For a node that dozes, that time may lie ahead."""
+    """Return when `node` was last heard in any group. For a node that is quiescent, that time may lie ahead."""
     return NEVER if state.contacts is None else state.contacts.get(node, NEVER)
 
 

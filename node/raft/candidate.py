@@ -66,6 +66,7 @@ def take_over(state: State, reason: Reason, now: int) -> None:
 
 
 def _become_pre_candidate(state: State, now: int) -> None:
+    """Ask the voters whether they would vote for us in the next term. Without PreVote, begin that term at once."""
     assert now >= state.promised_until, "a node does not campaign against a lease"
     state.elections_started += 1
     state.blocked_campaigns = 0  # no leader talks to a removed node, so nothing else would stop it
@@ -73,7 +74,8 @@ def _become_pre_candidate(state: State, now: int) -> None:
     lose_leader(state, Reason.SILENCE, now)
     undecided = state.tally
     change_role(state, Event.ELECTION_TIMEOUT, now)
-    state.tally, state.pre_tally = undecided, Tally(state.membership)
+    state.tally = undecided  # late votes of the present term may still elect us
+    state.pre_tally = Tally(state.membership)
     if not state.config.pre_vote:
         _become_candidate(state, Event.PRE_VOTE_WON, now)
         return
@@ -87,9 +89,10 @@ def _become_pre_candidate(state: State, now: int) -> None:
 
 
 def _electors(state: State) -> list[NodeId]:
-    """Return the peers to ask. A permanent learner would campaign after a few refusals (`State.may_campaign`).
+    """Return the peers that a campaign asks for their votes.
 
-    It still votes while it is a voter of the outgoing configuration.
+    Permanent learners are left out, because they would campaign themselves after a few refusals
+    (`State.may_campaign`). But one that is still a voter of the outgoing configuration is asked.
     """
     membership = state.membership
     return [
@@ -104,13 +107,15 @@ def _become_candidate(state: State, event: Event, now: int) -> None:
     enter_term(state, Term(state.term + 1), state.config.node)
     change_role(state, event, now)
     state.tally = Tally(state.membership)
-    log, transfer = state.log, event is Event.TAKE_OVER
+    log = state.log
+    transfer = event is Event.TAKE_OVER
     for peer in _electors(state):
         vote = Vote(*head(state, peer), log.last_index, log.last_term, transfer)
         state.outbox.send_after_sync.append(vote)
 
 
 def _count_pre_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None:
+    """Record an answer to our pre-vote. With a majority, become a candidate; if none is possible, give up."""
     if state.pre_tally is None:
         return
     result = state.pre_tally.record(voter, granted=granted)
@@ -121,6 +126,7 @@ def _count_pre_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> 
 
 
 def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None:
+    """Record an answer to our vote request. With a majority, become the leader; if none is possible, give up."""
     if (tally := state.tally) is None:
         return
     result = tally.record(voter, granted=granted)

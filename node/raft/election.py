@@ -7,7 +7,7 @@ from collections.abc import Collection
 import msgspec
 
 from node.raft.log_view import LogView
-from node.raft.types import CoreConfig, HardState, Index, NodeId, Term
+from node.raft.types import NO_NODE, CoreConfig, HardState, Index, NodeId, Term
 
 _MASK = (1 << 64) - 1
 _LAG_FACTOR = 10
@@ -118,4 +118,4 @@ def may_grant_vote(hard_state: HardState, candidate: NodeId, *, leader_known: bo
     """Tell whether `candidate` may get our vote of this term, or already has it."""
     if hard_state.vote == candidate:
         return True
-    return hard_state.vote == 0 and not leader_known
+    return hard_state.vote == NO_NODE and not leader_known

@@ -77,19 +77,22 @@ def step(state: State, message: Message, now: int) -> None:
 
 
 def _on_append(state: State, message: Append) -> None:
-    """Take the receiver's steps of figure 2. The first one is `answer_stale`."""
+    """Store the leader's entries, or refuse them. The numbers are the receiver's steps in figure 2; step 1 is `answer_stale`."""
     if state.verified < state.commit:
         _check_committed(state, message.prev_index, message.prev_index, message.prev_term)
-        for meta in (x.meta for x in message.batches if isinstance(x, Batch)):
-            _check_committed(state, meta.base_index, meta.last_index, meta.term)
+        for batch in message.batches:
+            if isinstance(batch, Batch):
+                _check_committed(
+                    state, batch.meta.base_index, batch.meta.last_index, batch.meta.term
+                )
     outcome = judge_append(state.log, state.commit, message)
     if outcome is None:
         return
     if isinstance(outcome, Refused):  # 2. no matching entry before the new ones
         hint = outcome.hint_index, outcome.hint_term
         refusal = AppendReply(*head(state, message.sender), False, message.prev_index, *hint)
-        why = explain_mismatch(state.log, message.prev_index, message.prev_term)
-        state.outbox.send_after_sync.append(explained(state, refusal, why))
+        reason = explain_mismatch(state.log, message.prev_index, message.prev_term)
+        state.outbox.send_after_sync.append(explained(state, refusal, reason))
         return
     if outcome.truncate_from is not None:  # 3. remove a conflict and all that follows it
         _truncate(state, outcome.truncate_from)
@@ -105,6 +108,7 @@ def _on_append(state: State, message: Append) -> None:
 
 
 def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
+    """Follow the leader's commit index, accept its offer of quiescence if we are idle, and reply."""
     commit_up_to(state, min(message.commit, state.verified))
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
     if message.lease:
@@ -121,9 +125,10 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
         state.apply_ms,
         state.declines_offer,
     )
-    durable = state.durable_hard_state.term == state.term
-    outbox = state.outbox
-    (outbox.send_now if durable else outbox.send_after_sync).append(reply)
+    if state.durable_hard_state.term == state.term:
+        state.outbox.send_now.append(reply)
+    else:  # the reply confirms our term, which a crash could still undo
+        state.outbox.send_after_sync.append(reply)
 
 
 def _truncate(state: State, index: Index) -> None:
@@ -141,9 +146,12 @@ def _truncate(state: State, index: Index) -> None:
 def _remark_discarded(state: State, index: Index) -> None:
     """Make one remark for each term that has entries from `index` on."""
     runs = state.log.newest_runs(len(state.log))
-    ends = (*runs[2::2], state.log.last_index + 1)
-    for start, term, end in zip(runs[::2], runs[1::2], ends, strict=True):
-        if (first := max(start, index)) < end:
+    starts = runs[::2]
+    terms = runs[1::2]
+    ends = (*starts[1:], state.log.last_index + 1)
+    for start, term, end in zip(starts, terms, ends, strict=True):
+        first = max(start, index)
+        if first < end:
             fields = {"first": first, "last": end - 1, "entries": end - first, "term": term}
             state.outbox.remarks.add(Remark(state.config.group, "discard", fields))
 
@@ -152,8 +160,10 @@ def _check_committed(state: State, first: int, last: int, term: Term) -> None:
     """Raise if the leader's entries from `first` to `last`, of `term`, contradict committed ones."""
     if not 0 < first <= state.commit:
         return
-    own = state.log.term_at(Index(min(last, state.commit)))
-    if term > state.log.start.term if own is None else term != own:
+    own_term = state.log.term_at(Index(min(last, state.commit)))
+    # The term of a compacted entry is unknown, but cannot be above that of the compaction point.
+    contradicts = term > state.log.start.term if own_term is None else term != own_term
+    if contradicts:
         is_in_snapshot = first <= state.log.snapshot.index
         raise LostCommitError(state.config.group, first, is_in_snapshot=is_in_snapshot)
 
@@ -188,7 +198,9 @@ def install(state: State, place: LogStart, membership: Membership | None) -> boo
     state.log = LogView(place)
     state.memberships = Memberships(membership or state.memberships.base, (), state.log)
     state.outbox.new_hard_state = True
-    state.commit = state.durable_index = state.verified = place.index
+    state.commit = place.index
+    state.durable_index = place.index
+    state.verified = place.index
     if state.leader != NO_NODE:
         state.outbox.acknowledge(
             AppendReply(*head(state, state.leader), True, place.index, NO_INDEX, NO_TERM)
@@ -207,9 +219,10 @@ def ask_leader(state: State, now: int) -> None:
         return
     if state.leader in (NO_NODE, state.config.node):
         state.outbox.reads += asks.abort()
-    elif asks.register(NO_INDEX, now) or (
-        now - asks.asked_at >= state.config.heartbeat_ns and not state.is_held
-    ):
+        return
+    has_new_round = asks.register(NO_INDEX, now)
+    is_overdue = now - asks.asked_at >= state.config.heartbeat_ns and not state.is_held
+    if has_new_round or is_overdue:
         asks.asked_at = now
         state.outbox.send_now.append(ReadIndex(*head(state, state.leader), asks.round))
 
@@ -218,7 +231,10 @@ def ask_leader(state: State, now: int) -> None:
 
 
 def may_rest_again(state: State, now: int) -> bool:
-    """Tell whether only a late beat has woken us. The leader still rests then, and sends no heartbeat."""
+    """Tell whether this follower may become quiescent again, because it woke only for a late `NodeBeat`.
+
+    Its leader is still quiescent then and sends no heartbeat, so an awake follower would begin an election.
+    """
     return (
         state.rested_until == state.heard_at
         and now - heard_of(state, state.leader) < state.timeouts.low
@@ -227,7 +243,7 @@ def may_rest_again(state: State, now: int) -> bool:
 
 
 def forget_leader(state: State, now: int, spread_ns: int) -> None:
-    """Bring the election forward, but not before the end of a promise."""
+    """Campaign soon, because the connection to the leader has broken. A promise to its lease is still kept."""
     if state.role is not Role.FOLLOWER or state.leader == NO_NODE or state.config.timers_only:
         return
     delay = forget_delay_ns(state.membership.voters, state.config.node, state.leader, spread_ns)

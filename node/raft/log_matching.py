@@ -37,7 +37,8 @@ def judge_append(log: LogView, commit: Index, message: Append) -> Accepted | Ref
     if message.prev_index > commit and not log.matches(message.prev_index, message.prev_term):
         below = min(message.prev_index - 1, log.last_index)
         return Refused(*log.hint_for(below, message.prev_term))
-    verified, term = message.prev_index, message.prev_term
+    verified = message.prev_index
+    term = message.prev_term
     truncate_from: Index | None = None
     new: list[Batch] = []
     for batch in message.batches:
@@ -45,9 +46,12 @@ def judge_append(log: LogView, commit: Index, message: Append) -> Accepted | Ref
         meta = batch.meta
         if meta.base_index != verified + 1 or not term <= meta.term <= message.term:
             return None
-        verified, term = meta.last_index, meta.term
-        if new or (verified > commit and not _holds(log, meta.base_index, meta.term)):
-            if not new and meta.base_index <= log.last_index:
+        verified = meta.last_index
+        term = meta.term
+        if new:  # all batches after the first new one are new too
+            new.append(batch)
+        elif verified > commit and not _holds(log, meta.base_index, meta.term):
+            if meta.base_index <= log.last_index:  # our log has another entry there
                 truncate_from = meta.base_index
             new.append(batch)
     return Accepted(verified, truncate_from, tuple(new))

@@ -19,9 +19,16 @@ class LogView:
     """
 
     __slots__ = (
-        "_bases", "_metas", "_released_bytes", "_runs", "_totals", "last_index", "last_term",
-        "snapshot", "start",
-    )  # fmt: skip
+        "_bases",
+        "_metas",
+        "_released_bytes",
+        "_runs",
+        "_totals",
+        "last_index",
+        "last_term",
+        "snapshot",
+        "start",
+    )
 
     def __init__(self, start: LogStart, batches: Iterable[BatchMeta] = ()) -> None:
         """Build the view of a recovered log; `batches` are contiguous from `start.index` + 1."""
@@ -76,7 +83,8 @@ class LogView:
         self._metas.append(meta)
         self._bases.append(meta.base_index)
         self._totals.append(self._total + meta.size)
-        self.last_index, self.last_term = meta.last_index, meta.term
+        self.last_index = meta.last_index
+        self.last_term = meta.term
 
     def truncate_from(self, index: Index) -> None:
         """Remove the batch that starts at `index` and all behind it."""
@@ -102,8 +110,12 @@ class LogView:
         del self._metas[: position + 1]
         del self._bases[: position + 1]
         del self._totals[: position + 1]
-        ended = sum(first <= index + 1 for first, _ in self._runs[1:])
-        del self._runs[: ended if self._metas else None]
+        if not self._metas:
+            self._runs.clear()
+            return
+        # A run is compacted entirely if the next one begins at or before the first remaining entry.
+        compacted_runs = sum(first <= index + 1 for first, _ in self._runs[1:])
+        del self._runs[:compacted_runs]
 
     def term_at(self, index: int) -> Term | None:
         """Return the term of the entry at `index`; None if compacted away or beyond the end."""
@@ -134,7 +146,8 @@ class LogView:
         position = self._position(index)
         assert position >= 0, "asked for compacted entries"
         assert self._bases[position] == index, "replication starts at a batch"
-        batches, size = self._metas[position : position + count_max], 0
+        batches = self._metas[position : position + count_max]
+        size = 0
         for count, meta in enumerate(batches):
             size += meta.size
             if size > bytes_max and count:
@@ -159,9 +172,8 @@ class LogView:
 
         The compaction point if there is none. A leader asks for this with every heartbeat.
         """
-        position = min(
-            self._position(limit), bisect_right(self._totals, self._total - bytes_min) - 1
-        )
+        last_with_enough_behind = bisect_right(self._totals, self._total - bytes_min) - 1
+        position = min(self._position(limit), last_with_enough_behind)
         if position >= 0 and self._metas[position].last_index > limit:
             position -= 1
         return self._metas[position].last_index if position >= 0 else self.start.index
@@ -179,12 +191,12 @@ class LogView:
         return self._position(high) - self._position(low)
 
     def bytes_up_to(self, index: int) -> int:
-        """Return the position of the batch end `index`. Compaction does not move it."""
+        """Return the bytes of all batches up to the batch end `index`. Compacted ones count too, so the number is stable."""
         position = self._position(index)
         return self._totals[position] if position >= 0 else self._released_bytes
 
     def newest_runs(self, runs_max: int) -> tuple[int, ...]:
-        """Return the newest runs of equal terms, oldest first: first index and term by turns."""
+        """Return the newest runs of equal terms, oldest first, as a flat tuple: the first index and the term of each."""
         flat: list[int] = []
         for first, term in self._runs[-runs_max:]:
             flat += (max(first, self.start.index + 1), term)

@@ -33,9 +33,9 @@ class Memberships:
         """
         self.base = base
         self.changes = tuple(
-            each
-            for each in changes
-            if each.index > log.start.index and log.term_at(each.index) == each.term
+            change
+            for change in changes
+            if change.index > log.start.index and log.term_at(change.index) == change.term
         )
 
     @property

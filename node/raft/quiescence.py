@@ -63,7 +63,8 @@ class QuiescenceOffer:
         The work may end before the next heartbeat, but the followers agreed to an older state of
         the log.
         """
-        self._quiet_beats = self._round = 0
+        self._quiet_beats = 0
+        self._round = 0
 
     def take_answer(self, message: HeartbeatReply) -> None:
         """Record whether a follower agrees. It may decline later, for example after a restart."""

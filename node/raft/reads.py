@@ -34,9 +34,21 @@ from __future__ import annotations
 
 from collections import deque
 
+import msgspec
+
 from node.raft.messages import ReadIndex
 from node.raft.ready import ReadGrant
 from node.raft.types import NEVER, NO_INDEX, Index, ReadContext
+
+
+class _Round(msgspec.Struct, frozen=True):
+    """A round that no quorum has confirmed yet, with the reads that wait for it."""
+
+    number: int
+    started_at: int
+    commit: Index
+    is_lease: bool
+    contexts: list[ReadContext | ReadIndex]
 
 
 class PendingReads:
@@ -54,15 +66,14 @@ class PendingReads:
     )
 
     def __init__(self, *, incarnation: int = 0) -> None:
-        """Start without reads. The first round is the one after `incarnation` (`CoreConfig.life`)."""
+        """Start without reads. The first round is the one after `incarnation` (`CoreConfig.incarnation`)."""
         self.round = incarnation
         """Number of the latest round."""
         self.asked_at = NEVER
         """When a follower last sent its latest round to the leader."""
         self._waiting: list[tuple[ReadContext | ReadIndex, int, bool]] = []
         """Each read without a round: its context, the age that it accepts, whether it is a lease read."""
-        self._rounds: deque[tuple[int, int, Index, bool, list[ReadContext | ReadIndex]]] = deque()
-        """Each unconfirmed round with reads: number, start, commit index, whether a lease round, reads."""
+        self._rounds: deque[_Round] = deque()
         self._proven_at = NEVER
         self._proven_index = NO_INDEX
         self._lease_round = 0
@@ -72,7 +83,7 @@ class PendingReads:
 
     def __len__(self) -> int:
         """Return how many reads are pending."""
-        return len(self._waiting) + sum(len(contexts) for *_, contexts in self._rounds)
+        return len(self._waiting) + sum(len(pending.contexts) for pending in self._rounds)
 
     def __bool__(self) -> bool:
         """Tell whether any read is pending."""
@@ -98,22 +109,27 @@ class PendingReads:
 
     def take_proven(self, now: int, commit: Index = NO_INDEX) -> list[ReadGrant]:
         """Remove and return the new reads for which the latest confirmed round is recent enough."""
-        ages = now - self._proven_at, now - self._leased_at
-        proven = [context for context, age_max, lease in self._waiting if ages[lease] < age_max]
-        if not proven:
-            return []
-        self._waiting = [entry for entry in self._waiting if ages[entry[2]] >= entry[1]]
-        index = max(commit, self._proven_index)
-        return [ReadGrant(context, index, True) for context in proven]
+        grants = []
+        unproven = []
+        for context, max_age_ns, lease in self._waiting:
+            proven_at = self._leased_at if lease else self._proven_at
+            if now - proven_at < max_age_ns:
+                grants.append(ReadGrant(context, max(commit, self._proven_index), True))
+            else:
+                unproven.append((context, max_age_ns, lease))
+        self._waiting = unproven
+        return grants
 
     def register(self, commit: Index, now: int) -> bool:
         """Assign all new reads to a new round that starts `now` at `commit`. Return True if there are any."""
         if not self._waiting:
             return False
-        assert not self._rounds or self._rounds[-1][2] <= commit, "a later read has no older index"
+        assert not self._rounds or self._rounds[-1].commit <= commit, (
+            "a later read has no older index"
+        )
         contexts = [context for context, _, _ in self._waiting]
         lease = any(lease for _, _, lease in self._waiting)
-        self._rounds.append((self.start_round(), now, commit, lease, contexts))
+        self._rounds.append(_Round(self.start_round(), now, commit, lease, contexts))
         if lease:
             self._lease_round = self.round
         self._waiting.clear()
@@ -125,23 +141,27 @@ class PendingReads:
         return self.round
 
     def confirmed(self, quorum_round: int, index: Index = NO_INDEX) -> list[ReadGrant]:
-        """Remove and return the reads whose round a quorum has answered, or the leader with `index`."""
+        """Remove and grant the reads of all rounds up to `quorum_round`.
+
+        On a leader, a quorum has answered that round. On a follower, the leader has answered it with `index`.
+        """
         grants: list[ReadGrant] = []
         if quorum_round > self.round:
             return grants  # the answer is for another process of this node
-        while self._rounds and self._rounds[0][0] <= quorum_round:
-            number, self._proven_at, commit, lease, contexts = self._rounds.popleft()
-            if lease:
-                self._leased_at = self._proven_at
-            if number == self._lease_round:
+        while self._rounds and self._rounds[0].number <= quorum_round:
+            proven = self._rounds.popleft()
+            self._proven_at = proven.started_at
+            if proven.is_lease:
+                self._leased_at = proven.started_at
+            if proven.number == self._lease_round:
                 self._lease_round = 0
-            self._proven_index = max(commit, index)
-            grants += [ReadGrant(context, self._proven_index, True) for context in contexts]
+            self._proven_index = max(proven.commit, index)
+            grants += [ReadGrant(context, self._proven_index, True) for context in proven.contexts]
         return grants
 
     def abort(self) -> list[ReadGrant]:
         """Refuse all pending reads, because there is no leader or we are no longer it."""
-        contexts = [context for *_, own in self._rounds for context in own]
+        contexts = [context for pending in self._rounds for context in pending.contexts]
         contexts += [context for context, _, _ in self._waiting]
         self._lease_round = 0
         self._rounds.clear()

@@ -137,6 +137,11 @@ class Outbox:
             offer=self.offer,
         )
         self.new_hard_state = False
-        self.truncate_from = self.start = self.offer = None
-        self.append, self.send_now, self.send_after_sync, self.reads = [], [], [], []
+        self.truncate_from = None
+        self.start = None
+        self.offer = None
+        self.append = []
+        self.send_now = []
+        self.send_after_sync = []
+        self.reads = []
         return ready

@@ -41,7 +41,7 @@ _BLOCKED_CAMPAIGNS = 3
 
 
 def _whole(limit: int) -> int:
-    """The share of a node's only group."""
+    """The default of `State.hold_share`: a node's only group may use the whole limit."""
     return limit
 
 
@@ -67,7 +67,9 @@ class State:
         `contacts` says when each node was last heard in any group (ns); the caller keeps it up to
         date. Without it, this group never becomes quiescent.
         """
-        self.config, self.build, self.contacts = config, build, contacts
+        self.config = config
+        self.build = build
+        self.contacts = contacts
         self.arrivals = {} if arrivals is None else arrivals
         """When each node's last message really came; `contacts` excuses some silences. No rule reads this."""
 
@@ -137,8 +139,10 @@ class State:
         """
         self.knows_first_voters = True
         """If false, we vote and follow, but do not campaign while our log is empty (`Core.begin_with`)."""
-        self.disk_full, self.apply_ms, self.declines_offer = False, 0, False
-        """What our replies to heartbeats report to the leader (`messages.HeartbeatReply`)."""
+        # Our replies to heartbeats report the next three to the leader (`messages.HeartbeatReply`).
+        self.disk_full = False
+        self.apply_ms = 0
+        self.declines_offer = False
         self.hold_share: Callable[[int], int] = _whole
         """Returns this group's part of a limit for the log that the node keeps (`node.sharing`). It is pure."""
         self.is_busy = False
@@ -178,7 +182,7 @@ class State:
             self.promise(now)
 
     def is_bound(self, now: int) -> bool:
-        """Tell whether a promise forbids `time_out`."""
+        """Tell whether this node must not campaign yet, because of its `promise` to a leader's lease."""
         return self.leadership is None and now < self.promised_until
 
     # ---- questions ---------------------------------------------------------------------------
@@ -200,10 +204,11 @@ class State:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether we know the voters, and may be one of them or keep them from electing one.
+        """Whether this node may begin a campaign. Normally it must know the voters, and be one of them.
 
-        A learner or a removed node can have the newest log, and a candidate with another membership can need its
-        vote. Then only that node can win. Its own vote does not count (thesis §4.2.2).
+        A node without a vote also campaigns after it has refused several candidates. A learner or a removed
+        node can have the newest log, and a candidate with another membership can need its vote. Then only
+        that node can win. Its own vote does not count (thesis §4.2.2).
         """
         if self.blocked_campaigns >= _BLOCKED_CAMPAIGNS:
             return True

@@ -49,7 +49,8 @@ class Remarks:
 
     def add(self, remark: Remark | Explanation) -> None:
         """Keep a remark."""
-        self.overflow += len(self.waiting) == REMARKS_MAX
+        if len(self.waiting) == REMARKS_MAX:
+            self.overflow += 1
         self.waiting.append(remark)
         if self.watched and self.take is not None:
             self.take()

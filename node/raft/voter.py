@@ -23,7 +23,8 @@ def on_vote(state: State, message: Vote, now: int) -> None:
     """Grant or refuse the vote of our term. The answer leaves when the vote is durable."""
     if may_grant_vote(state.hard_state(), message.sender, leader_known=state.leader != NO_NODE):
         grant, reason = _judge_log(state, message)
-        state.blocked_campaigns += not grant
+        if not grant:
+            state.blocked_campaigns += 1
     elif state.vote == NO_NODE:
         grant, reason = False, f"n{state.leader} leads this term already"
     else:
@@ -42,18 +43,20 @@ def on_vote(state: State, message: Vote, now: int) -> None:
 def on_pre_vote(state: State, message: PreVote, now: int) -> None:
     """Say whether we would vote in the term that the sender wants to begin."""
     if state.is_storing_vote and not is_sticky(state, now):
-        why = f"my vote of term {state.term} is not on my disk yet"
-        remark(state, "ignore", why, candidate=message.sender, term=message.term, pre=1)
-        # It may still decide this term. A refusal would make its candidate give up, or spread a term
-        # whose requests have not left, so that two slow candidates keep outbidding each other.
+        # Do not answer: our vote may still decide the present term. A refusal would make the candidate
+        # give up, or spread a term whose vote requests have not left yet. Then two slow candidates
+        # would keep outbidding each other.
+        reason = f"my vote of term {state.term} is not on my disk yet"
+        remark(state, "ignore", reason, candidate=message.sender, term=message.term, pre=1)
         return
     if message.term <= state.term:
         grant, reason = False, f"I am in term {state.term} already"
     elif is_sticky(state, now):
-        grant, reason = False, _why_sticky(state, now)
+        grant, reason = False, _reason_for_sticking(state, now)
     else:
         grant, reason = _judge_log(state, message)
-        state.blocked_campaigns += not grant
+        if not grant:
+            state.blocked_campaigns += 1
     term = message.term if grant else state.term
     reply = PreVoteReply(state.config.group, state.config.node, message.sender, term, grant)
     state.outbox.send_now.append(explained(state, reply, reason))
@@ -67,15 +70,17 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
     All survivors notice a death at once, so distant ones campaign before they hear each other. Later campaigns have
     random timers and never give way, because the rival may be unable to win.
     """
-    cause, voters = state.cause, state.membership.voters
+    cause = state.cause
+    voters = state.membership.voters
     if cause.reason is not Reason.CONNECTION or now - cause.at >= state.timeouts.low:
         return False
     if rival.sender not in voters:
         return False
     if (rival.last_term, rival.last_index) != (state.log.last_term, state.log.last_index):
-        return True
-    its, ours = (place_after(voters, x, cause.leader) for x in (rival.sender, state.config.node))
-    return its < ours
+        return True  # we have granted its pre-vote, so its log is the newer one
+    rival_place = place_after(voters, rival.sender, cause.leader)
+    own_place = place_after(voters, state.config.node, cause.leader)
+    return rival_place < own_place
 
 
 def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
@@ -88,7 +93,13 @@ def ignores(state: State, message: Vote, now: int) -> bool:
     """Decide whether to keep to our leader, and so neither answer a candidate nor enter its term."""
     if message.transfer or not is_sticky(state, now):
         return False
-    remark(state, "ignore", _why_sticky(state, now), candidate=message.sender, term=message.term)
+    remark(
+        state,
+        "ignore",
+        _reason_for_sticking(state, now),
+        candidate=message.sender,
+        term=message.term,
+    )
     return True
 
 
@@ -104,7 +115,7 @@ def is_sticky(state: State, now: int) -> bool:
     return now - heard_at < state.timeouts.low
 
 
-def _why_sticky(state: State, now: int) -> str:
+def _reason_for_sticking(state: State, now: int) -> str:
     """Say which rule of `is_sticky` holds."""
     if state.role is Role.LEADER and state.config.pre_vote:
         return "I am the leader"
