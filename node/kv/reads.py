@@ -82,10 +82,10 @@ def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
     """
     items: list[Item] = []
     size = 0
-    for looked_at, (name, item) in enumerate(rows):
+    for rows_read, (name, item) in enumerate(rows):
         if item is not None:
             size += len(item.key) + len(item.value)
-        if looked_at == rows_max or (items and size > RANGE_REPLY_BYTES_MAX):
+        if rows_read == rows_max or (items and size > RANGE_REPLY_BYTES_MAX):
             return items, name[len(ITEMS) :]
         if item is not None:
             items.append(item)

@@ -127,7 +127,8 @@ def _count_pre_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> 
 
 def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None:
     """Record an answer to our vote request. With a majority, become the leader; if none is possible, give up."""
-    if (tally := state.tally) is None:
+    tally = state.tally
+    if tally is None:
         return
     result = tally.record(voter, granted=granted)
     if result is VoteResult.LOST:

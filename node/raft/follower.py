@@ -22,7 +22,7 @@ from node.raft.all_roles import (
 )
 from node.raft.cause import Reason, reason_of
 from node.raft.election import forget_delay_ns
-from node.raft.log_matching import Refused, judge_append
+from node.raft.log_matching import Refused, check_append
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.messages import (
@@ -85,7 +85,7 @@ def _on_append(state: State, message: Append) -> None:
                 _check_committed(
                     state, batch.meta.base_index, batch.meta.last_index, batch.meta.term
                 )
-    outcome = judge_append(state.log, state.commit, message)
+    outcome = check_append(state.log, state.commit, message)
     if outcome is None:
         return
     if isinstance(outcome, Refused):  # 2. no matching entry before the new ones

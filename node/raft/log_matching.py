@@ -28,7 +28,7 @@ class Refused(msgspec.Struct, frozen=True):
     hint_term: Term
 
 
-def judge_append(log: LogView, commit: Index, message: Append) -> Accepted | Refused | None:
+def check_append(log: LogView, commit: Index, message: Append) -> Accepted | Refused | None:
     """Check an Append from the current leader. Return None if its batches are not a valid part of a log.
 
     Entries that we already have are never removed, because an old Append may be shorter than our

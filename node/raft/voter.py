@@ -22,7 +22,7 @@ from node.raft.types import NO_NODE, Role
 def on_vote(state: State, message: Vote, now: int) -> None:
     """Grant or refuse the vote of our term. The answer leaves when the vote is durable."""
     if may_grant_vote(state.hard_state(), message.sender, leader_known=state.leader != NO_NODE):
-        grant, reason = _judge_log(state, message)
+        grant, reason = _check_log(state, message)
         if not grant:
             state.blocked_campaigns += 1
     elif state.vote == NO_NODE:
@@ -54,7 +54,7 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
     elif is_sticky(state, now):
         grant, reason = False, _reason_for_sticking(state, now)
     else:
-        grant, reason = _judge_log(state, message)
+        grant, reason = _check_log(state, message)
         if not grant:
             state.blocked_campaigns += 1
     term = message.term if grant else state.term
@@ -83,7 +83,7 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
     return rival_place < own_place
 
 
-def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
+def _check_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
     """Tell whether a candidate's log allows our vote, and why."""
     end = message.last_index, message.last_term
     return is_up_to_date(state.log, *end), compare_logs(state.log, *end)

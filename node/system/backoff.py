@@ -21,7 +21,7 @@ def backoff_s(pids: Iterable[int]) -> float:
 
 
 def _ticks_left(path: Path) -> Iterator[int]:
-    """Yield the clock ticks until the next retransmission, for each open connection in a /proc/PID/net/tcp file that has lost packets."""
+    """Yield the clock ticks until each connection that has lost packets retransmits. `path` is a /proc/PID/net/tcp."""
     with contextlib.suppress(OSError):  # the process has ended
         for line in path.read_text().splitlines()[1:]:
             _, _, _, state, _, timer, retransmissions, *_ = line.split()

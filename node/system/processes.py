@@ -1,4 +1,4 @@
-"""Signals, awaits, limits and names processes. `node.system.orphans` ties their lives together."""
+"""Signals, awaits, limits and names processes. `node.system.orphans` ends them with their parents."""
 
 from __future__ import annotations
 

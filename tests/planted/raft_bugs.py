@@ -20,7 +20,7 @@ from node.kv.outcomes import Outcome
 from node.kv.sessions import Session, SessionTable
 from node.raft import all_roles, follower, leader, voter
 from node.raft.core import Core
-from node.raft.log_matching import Accepted, Refused, judge_append
+from node.raft.log_matching import Accepted, Refused, check_append
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote
@@ -74,7 +74,7 @@ def unconditional_truncation() -> AbstractContextManager[object]:
     """Every Append replaces the rest of the log, so a stale short one cuts what was acked."""
 
     def planted(log: LogView, commit: Index, message: Append) -> Accepted | Refused | None:
-        outcome = judge_append(log, commit, message)
+        outcome = check_append(log, commit, message)
         if not isinstance(outcome, Accepted):
             return outcome
         new = tuple(
@@ -85,7 +85,7 @@ def unconditional_truncation() -> AbstractContextManager[object]:
         first = Index(max(message.prev_index, commit) + 1)
         return Accepted(outcome.verified, first if first <= log.last_index else None, new)
 
-    return patch.object(follower, "judge_append", planted)
+    return patch.object(follower, "check_append", planted)
 
 
 def commit_beyond_the_verified_prefix() -> AbstractContextManager[object]:

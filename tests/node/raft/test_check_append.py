@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from node.raft.log_matching import Accepted, Refused, judge_append
+from node.raft.log_matching import Accepted, Refused, check_append
 from node.raft.log_view import LogView
 from node.raft.messages import Append
 from node.raft.types import Batch, BatchMeta, Index, LogStart, Term
@@ -34,7 +34,7 @@ from tests.node.raft.letters import append, head
 def test_what_is_stored_cut_and_verified(follower, prev, entries, expected):
     """Raft figure 2 (AppendEntries, rules 2 to 4)."""
     verified, cut, new = expected
-    outcome = judge_append(make_view(follower), Index(0), append((2, 1), 2, prev, entries))
+    outcome = check_append(make_view(follower), Index(0), append((2, 1), 2, prev, entries))
     assert isinstance(outcome, Accepted)
     assert (outcome.verified, outcome.truncate_from) == (verified, cut)
     assert [batch.meta.base_index for batch in outcome.new] == new
@@ -44,7 +44,7 @@ def test_a_compacted_or_committed_prefix_is_taken_as_matching():
     """Raft §5.4 (leader completeness): it cannot conflict, and may not be there to compare."""
     view = LogView(LogStart(Index(3), Term(1)), [make_batch(1, 4).meta])
     message = append((2, 1), 2, (1, 1), [1, 1, 1, 2])
-    outcome = judge_append(view, Index(4), message)
+    outcome = check_append(view, Index(4), message)
     assert outcome == Accepted(Index(5), None, (make_batch(2, 5),))
 
 
@@ -115,7 +115,7 @@ def test_the_decision_agrees_with_the_entry_by_entry_rules(history, first, count
         append((2, 1), 9, prev), batches=tuple(leader[position : position + count])
     )
     view = LogView(LogStart(), [batch.meta for batch in follower])
-    outcome = judge_append(view, Index(commit), message)
+    outcome = check_append(view, Index(commit), message)
     expected = naive(entries(follower), commit, message)
     if expected is None:
         assert isinstance(outcome, Refused)
@@ -139,4 +139,4 @@ def test_a_batch_of_another_shape_is_no_match():
     """(term, base index) names a batch; the same term at another base is another batch."""
     view = LogView(LogStart(), [make_batch(1, 1, 3).meta])
     message = Append(*head((2, 1), 2), Index(2), Term(1), Index(0), ())
-    assert judge_append(view, Index(0), message) == Refused(Index(0), Term(0))
+    assert check_append(view, Index(0), message) == Refused(Index(0), Term(0))
