@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.dlog.loop import Later, Loop, Signal
+from node.dlog.loop import Future, Loop, Signal
 from node.raft.ready import ReadGrant
 from node.runtime.group import GroupRuntime
 from wal.common.quantities import MS
@@ -49,9 +49,9 @@ class ReadBarrier:
         loop, root = self._loop, self._root
         while True:
             await loop.until(lambda: root.core.leader, self._turned)
-            granted: Later[ReadGrant] = Later()
+            granted: Future[ReadGrant] = Future()
             root.read_own(granted.set)
-            loop.sleep(0)  # asks for a turn, in which Raft sends it
+            loop.request_turn()  # in which Raft sends it
             if (grant := await granted).ok:
                 break
             await loop.sleep(_RETRY_NS)

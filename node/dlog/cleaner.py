@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from node.dlog.catalog import LogSpec, Segments
 from node.dlog.epochs import PartitionState
 from node.dlog.host import Host, Known
-from node.dlog.loop import Later, Signal
+from node.dlog.loop import Future, Signal
 from node.dlog.messages import Describe
 from node.dlog.records import Batch, Head, Origin, Totals, pack, unpack_records
 from node.dlog.storage import Storage
@@ -64,11 +64,11 @@ class Cleaner:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._progress: defaultdict[int, _Progress] = defaultdict(_Progress)
-        self._wanted: dict[int, Later[bool]] = {}
+        self._wanted: dict[int, Future[bool]] = {}
 
-    def compact(self, partition: int) -> Later[bool]:
+    def compact(self, partition: int) -> Future[bool]:
         """Ask for a pass up to the checkpoint, regardless of segments. False: a full disk or new settings prevent it."""
-        return self._wanted.setdefault(partition, Later())
+        return self._wanted.setdefault(partition, Future())
 
     async def run(self, storage: Storage) -> None:
         """Compact and free space, for ever."""
@@ -90,7 +90,7 @@ class Cleaner:
             for partition in self._progress.keys() - host.partitions.keys():
                 del self._progress[partition]
             await storage.collect()
-            await host.loop.sleep(host.pause_ns(SECOND // 4))
+            await host.loop.sleep(host.liveness.pause_ns(SECOND // 4))
 
     async def _check(self, storage: Storage, known: Known, progress: _Progress) -> None:
         """Without segments, a partition is due when it has grown by half of what was left."""
@@ -126,7 +126,7 @@ class Cleaner:
 
     async def _confirm(self, storage: Storage) -> None:
         """Keep freeing space meanwhile, because group 0 may be waiting for it."""
-        loop, confirmed, news = self._host.loop, Later[None](), Signal()
+        loop, confirmed, news = self._host.loop, Future[None](), Signal()
 
         async def confirm() -> None:
             await self._host.confirm()
@@ -170,7 +170,7 @@ async def _compact(
 ) -> int:
     """Make one pass, from an offset backwards. Return how many bytes are left there."""
     keys, left, work = _Keys(), 0, 0
-    written: Later[None] | None = None
+    written: Future[None] | None = None
     for epoch in reversed(state.epochs):
         end = epoch.limit(state.checkpoint.offset)
         for count, head in enumerate(storage.newest_first(partition, epoch.number, end), 1):

@@ -53,7 +53,7 @@ class Handovers:
         self._appends[group] += change
         group.core.note_busy(is_busy=self._appends[group] > 0)
         if group.core.hands_over:
-            self._loop.sleep(0)  # asks for a turn, in which the transfer goes on
+            self._loop.request_turn()  # in which the transfer goes on
         self._answered.fire()
 
     async def drain(self, group: GroupRuntime) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
@@ -13,6 +13,10 @@ from node.dlog.epochs import PartitionState
 from node.dlog.loop import Loop, Signal
 from node.dlog.records import Nodes
 from node.dlog.status import NodeSet
+
+if TYPE_CHECKING:  # clients import this module, and must not load the node's runtime
+    from node.dlog.liveness import Liveness
+    from node.dlog.proposals import Proposals
 
 
 class Known(msgspec.Struct):
@@ -31,14 +35,20 @@ class Known(msgspec.Struct):
 
     def placed_sets(self) -> Iterator[tuple[NodeSet, tuple[str, ...]]]:
         """Yield the node set of each epoch that is open or has records, with its `Placement.regions`."""
-        how = self.log.replication
-        nodes_min = how.w + (not self.log.sequencer_stores)
+        replication = self.log.replication
+        nodes_min = replication.w if self.log.sequencer_stores else replication.w + 1
         for epoch in self.state.epochs:
             if epoch.end is None or epoch.end > max(epoch.start, self.state.start):
-                yield NodeSet(
-                    self.log.name, epoch.placement.nodes, (how.n, how.w, how.r), how.copysets,
-                    how.scatter, epoch.end is None, nodes_min,
-                ), epoch.placement.regions  # fmt: skip
+                node_set = NodeSet(
+                    log=self.log.name,
+                    nodes=epoch.placement.nodes,
+                    quorums=(replication.n, replication.w, replication.r),
+                    copysets=replication.copysets,
+                    scatter=replication.scatter,
+                    is_open=epoch.end is None,
+                    nodes_min=nodes_min,
+                )
+                yield node_set, epoch.placement.regions
 
 
 class Host(Protocol):
@@ -46,6 +56,8 @@ class Host(Protocol):
 
     node: int
     loop: Loop
+    liveness: Liveness
+    proposals: Proposals
     members: Nodes
     leaving: Nodes
     regions: Regions
@@ -58,41 +70,14 @@ class Host(Protocol):
     async def confirm(self) -> None:
         """Wait until the catalog and `members` are at least as new as this call (`node.dlog.barrier`)."""
 
-    def up(self) -> set[int]:
-        """Return this node, and those that it has heard lately. Only a leader hears all."""
-
-    def storing(self, partition: int) -> set[int]:
-        """As the partition's sequencer, return the nodes that are `up`, have space, and have stored in this term."""
-
-    def graylist(self) -> set[int]:
-        """Return the nodes that have failed a recent probe."""
-
-    async def probe(self) -> set[int]:
-        """Ask all nodes for a durable write. Return those that succeed, and graylist the others."""
-
-    def disconnected(self) -> set[int]:
-        """Return the nodes whose connection has broken, and that have not been `up` since."""
-
-    def pause_ns(self, usual_ns: int) -> int:
-        """Return how long a routine task pauses: up to a second while the node is idle."""
+    async def drain(self, partition: int) -> None:
+        """Wait briefly until the partition's group has no batch in flight. Call `Proposals.end_term` next."""
 
     def wall_ms(self) -> int:
         """Return the Unix time."""
 
     def has_space(self, size: int) -> bool:
-        """Tell whether the disk takes a new batch. On a desk, all nodes share it."""
-
-    def propose(self, partition: int, term: int, state: PartitionState) -> bool:
-        """Propose a state to the partition's group. False if we cannot do that now, in this term."""
-
-    async def drain(self, partition: int) -> None:
-        """Wait briefly until the partition's group has no batch in flight. Call `end_term` next."""
-
-    def hand_over(self, group: int, node: int) -> None:
-        """Transfer a group to a node that can serve its partitions."""
-
-    def end_term(self, partition: int, term: int) -> None:
-        """Campaign for the next term of the partition's group, if we still lead in this one."""
+        """Tell whether the disk has space for a new batch. On one machine, all nodes share that disk."""
 
 
 def names(nodes: Iterable[int]) -> str:

@@ -29,7 +29,7 @@ LATE_NS: Final = 600 * SECOND
 _POLL_AGAIN_NS: Final = 250 * MS
 
 
-def patience(first: int = 250 * MS) -> Iterator[int]:
+def growing_timeouts(first: int = 250 * MS) -> Iterator[int]:
     """Yield the timeout of each attempt. It grows, because a disk or a link may only be slow."""
     while True:
         yield first
@@ -41,7 +41,7 @@ def only[R: Reply](kind: type[R], replies: Replies) -> dict[int, R]:
     return {node: reply for node, reply in replies.items() if isinstance(reply, kind)}
 
 
-class Later[T]:
+class Future[T]:
     """A value for which a coroutine can wait."""
 
     __slots__ = ("_callbacks", "done", "value")
@@ -66,7 +66,7 @@ class Later[T]:
         else:
             self._callbacks.append(callback)
 
-    def __await__(self) -> Generator[Later[T], None, T]:
+    def __await__(self) -> Generator[Future[T], None, T]:
         if not self.done:
             yield self
         return self.value
@@ -76,13 +76,13 @@ class Signal:
     """Tells the coroutines in `Loop.until` that their conditions may have changed."""
 
     def __init__(self) -> None:
-        self.waiting: dict[Later[None], Callable[[], object]] = {}
+        self.waiting: dict[Future[None], Callable[[], object]] = {}
 
     def fire(self) -> None:
         """Wake those whose condition holds."""
-        for later, condition in self.waiting.items():
+        for future, condition in self.waiting.items():
             if condition():
-                later.set(None)
+                future.set(None)
 
 
 class Loop:
@@ -109,7 +109,7 @@ class Loop:
         self._ready: deque[Task] = deque()
         self._timers: list[tuple[int, int, int, int]] = []
         """When to look at a number, the number, when its timeout ends, and the bytes that were under way."""
-        self._pending: dict[int, tuple[int | None, Later[Any]]] = {}
+        self._pending: dict[int, tuple[int | None, Future[Any]]] = {}
         """By number: the node that was asked (None for a timer), and who waits."""
 
     def __del__(self) -> None:
@@ -189,9 +189,13 @@ class Loop:
         """How much longer a commit or a copy may take now, on emulated hardware."""
         return self.allowance_ns(self._bytes_asked) if self.allowance_ns else 0
 
-    def sleep(self, time: int) -> Later[None]:
+    def sleep(self, time: int) -> Future[None]:
         """Wait. With 0, the driver does its other work first."""
         return self._expect(None, time)[1]
+
+    def request_turn(self) -> None:
+        """Make the driver run another turn at once, without waiting for it."""
+        self._expect(None, 0)
 
     async def until(
         self, condition: Callable[[], object], signal: Signal, timeout: int | None = None
@@ -210,15 +214,15 @@ class Loop:
                 self._pending.pop(number, None)
         return True
 
-    def ask(self, node: int, request: Request, timeout: int, reply_bytes: int = 0) -> Later[Reply]:
+    def ask(self, node: int, request: Request, timeout: int, reply_bytes: int = 0) -> Future[Reply]:
         """Send a request, once."""
         size = reply_bytes or len(getattr(request, "payload", None) or b"")
         self._bytes_asked += size
-        number, later = self._expect(node, timeout)
+        number, future = self._expect(node, timeout)
         if size:
-            later.then(partial(self._answered, size))
+            future.then(partial(self._answered, size))
         self._send(node, number, request)
-        return later
+        return future
 
     def _answered(self, size: int, _: object) -> None:
         self._bytes_asked -= size
@@ -231,12 +235,12 @@ class Loop:
         enough: Callable[[Replies], object] = lambda _: False,
         *,
         late: Callable[[int, Reply], object] | None = None,
-    ) -> Later[Replies]:
+    ) -> Future[Replies]:
         """Send a request to several nodes. Wait until the replies are `enough`, or complete.
 
         `late` gets the replies that were needed, but come after the timeout.
         """
-        asked, replies, result = sorted(set(nodes)), Replies(), Later[Replies]()
+        asked, replies, result = sorted(set(nodes)), Replies(), Future[Replies]()
         if size := len(getattr(request, "payload", None) or b""):
             self._bytes_asked += size
             result.then(partial(self._answered, size))
@@ -250,9 +254,9 @@ class Loop:
                     result.set(replies)
 
         for node in asked:
-            number, later = self._expect(node, timeout)
+            number, future = self._expect(node, timeout)
             self._send(node, number, request)
-            later.then(partial(take, node, number))
+            future.then(partial(take, node, number))
         if not asked:
             result.set(replies)
         return result
@@ -261,28 +265,28 @@ class Loop:
         """Run coroutines at the same time. When all have ended, return their results or raise an error."""
         errors: list[Exception] = []
 
-        async def run(task: Coroutine[Any, Any, T], later: Later[Any]) -> None:
+        async def run(task: Coroutine[Any, Any, T], future: Future[Any]) -> None:
             try:
-                later.set(await task)
+                future.set(await task)
             except Exception as error:  # it belongs to the caller
                 errors.append(error)
-                later.set(None)
+                future.set(None)
 
-        results = [(task, Later[T]()) for task in tasks]
-        for task, later in results:
-            self.spawn(run(task, later))
-        found = [await later for _, later in results]
+        results = [(task, Future[T]()) for task in tasks]
+        for task, future in results:
+            self.spawn(run(task, future))
+        found = [await future for _, future in results]
         if errors:
             raise errors[0]
         return found
 
     def _expect(
         self, node: int | None, timeout: int | None, number: int = 0
-    ) -> tuple[int, Later[Any]]:
+    ) -> tuple[int, Future[Any]]:
         number = number or next(self._numbers)
-        later: Later[Any] = Later()
-        self._pending[number] = node, later
+        future: Future[Any] = Future()
+        self._pending[number] = node, future
         if timeout is not None:
             end = self.now + timeout
             heappush(self._timers, (end, number, end, self._bytes_asked))
-        return number, later
+        return number, future

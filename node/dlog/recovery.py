@@ -18,7 +18,7 @@ from node.dlog import copies
 from node.dlog.copies import Found, Gap
 from node.dlog.epochs import Epoch
 from node.dlog.host import Host, names
-from node.dlog.loop import Replies, only, patience
+from node.dlog.loop import Replies, growing_timeouts, only
 from node.dlog.messages import Done, Failed, Heads, Seal, Store
 from node.dlog.records import Batch
 
@@ -46,7 +46,7 @@ class Recovery:
             given_up = nodes - set(self._host.members) if self.accepts_loss else ()
             return self._placement.can_seal({*sealed, *only(Heads, replies), *given_up})
 
-        timeouts = patience()
+        timeouts = growing_timeouts()
         while True:
             timeout = next(timeouts)
             replies = await loop.ask_all(nodes - set(sealed), self._seal, timeout, is_enough)
@@ -94,8 +94,8 @@ class Recovery:
         """Store a batch on its copyset. If that is not enough, use any node."""
         host, head = self._host, batch.head
         request = Store(head.partition, self._seal.term, head, batch.payload)
-        nodes = set(head.copyset) & host.up()
-        for timeout in patience():
+        nodes = set(head.copyset) & host.liveness.up()
+        for timeout in growing_timeouts():
             needed = min(quorum, len(host.members)) - len(holders)
             replies = await copies.store(
                 host.loop, nodes - holders, request, needed, timeout, late=holders

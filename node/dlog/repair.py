@@ -105,8 +105,8 @@ class Repair:
                 await self._step(known, self._walks[known.partition.id])
                 await loop.sleep(0)
             if not any(map(self._has_work, partitions.values())):
-                await loop.sleep(self._host.pause_ns(100 * MS))
-                pause = self._host.pause_ns(SECOND)
+                await loop.sleep(self._host.liveness.pause_ns(100 * MS))
+                pause = self._host.liveness.pause_ns(SECOND)
                 await loop.until(lambda: any(map(self._has_work, partitions.values())), news, pause)
 
     def _has_work(self, known: Known) -> bool:

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from node.dlog import copies
 from node.dlog.host import Host, Known
-from node.dlog.loop import patience
+from node.dlog.loop import growing_timeouts
 from node.dlog.messages import Describe, Total
 from node.dlog.producers import Open, Producers, ProducerState
 from node.dlog.records import Totals
@@ -118,7 +118,7 @@ class Retention:
         host, state = self._host, self._known.state
         if not any(each.transaction for each in self._sequencer.producers()[0]):
             return end
-        producers, offset, timeouts = Producers(), state.start, patience(SECOND)
+        producers, offset, timeouts = Producers(), state.start, growing_timeouts(SECOND)
         while offset < end and (epoch := state.epoch_at(offset)):
             span = Describe(
                 self._known.partition.id, epoch.number, offset, min(end, epoch.limit(end))

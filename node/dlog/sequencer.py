@@ -24,7 +24,7 @@ from node.dlog import copies
 from node.dlog.copysets import region_counts
 from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
-from node.dlog.loop import Later, only, patience
+from node.dlog.loop import Future, growing_timeouts, only
 from node.dlog.messages import (
     Append,
     Buffered,
@@ -81,16 +81,80 @@ class _Blocker(Enum):
 
 
 class _Flight(msgspec.Struct):
+    """A batch that is numbered and not released."""
+
     head: Head
-    answer: Later[Reply]
+    answer: Future[Reply]
     arrived_ns: int
     has_quorum: bool = False
     is_buffered: bool = False
     """Whether that quorum may have a copy that is not durable."""
 
 
+class _Window:
+    """The batches that are numbered and not released, in the order of their offsets."""
+
+    def __init__(self, host: Host) -> None:
+        self.flights: deque[_Flight] = deque()
+        self.size = 0
+        """The bytes of their payloads. They also count in `Host.window_bytes`."""
+        self._host = host
+
+    def is_full(self) -> bool:
+        """Tell whether the partition has reached its own limit, or its share of the node's limit."""
+        if self.size >= WINDOW_BYTES:
+            return True
+        return is_exhausted(NODE_WINDOW_BYTES, total=self._host.window_bytes, own=self.size)
+
+    def push(self, flight: _Flight) -> None:
+        """Add the newest batch."""
+        self.flights.append(flight)
+        self.size += flight.head.size
+        self._host.window_bytes += flight.head.size
+
+    def pop_oldest(self) -> _Flight:
+        """Remove the oldest batch, and return it."""
+        flight = self.flights.popleft()
+        self.size -= flight.head.size
+        self._host.window_bytes -= flight.head.size
+        return flight
+
+    def abandon(self) -> None:
+        """Tell the producers that the outcome of their batches is unknown, and return the bytes to the node."""
+        self._host.window_bytes -= self.size
+        for flight in self.flights:
+            flight.answer.set(Failed(Problem.DEPOSED))
+
+
+class _RepairTarget:
+    """The offset up to which a storage node must have checked its copies to count as caught up.
+
+    Under load, no node ever reaches the end of the partition. So a checkpoint counts only after the nodes
+    have had `CHECKPOINT_NS` to check it.
+    """
+
+    def __init__(self) -> None:
+        self.offset = 0
+        self._recent: deque[tuple[int, int]] = deque()
+        """The checkpoints that do not count yet: when each will count, and its offset."""
+
+    def add_checkpoint(self, offset: int, now: int) -> None:
+        """Record a checkpoint that was just committed."""
+        self.advance(now)
+        self._recent.append((now + CHECKPOINT_NS, offset))
+
+    def advance(self, now: int) -> None:
+        """Raise `offset` to the newest checkpoint that is old enough."""
+        while self._recent:
+            counts_at, offset = self._recent[0]
+            if counts_at > now:
+                return
+            self._recent.popleft()
+            self.offset = max(self.offset, offset)
+
+
 class Sequencer:
-    """Create it when the node has applied all entries of earlier terms."""
+    """Numbers and replicates a partition's batches. Create it when the node has applied all earlier terms."""
 
     def __init__(
         self, host: Host, known: Known, term: int, *, meter: WriteMeter | None = None
@@ -99,8 +163,12 @@ class Sequencer:
         self._meter = meter or WriteMeter()
         self.phase: Phase = "sealing"
         self.began_ns: dict[str, int] = {}
-        self.released = self.next_offset = known.state.checkpoint.offset
-        self._host, self._loop, self._known, self._id = host, host.loop, known, known.partition.id
+        self.released = known.state.checkpoint.offset
+        self.next_offset = self.released
+        self._host = host
+        self._loop = host.loop
+        self._known = known
+        self._id = known.partition.id
         self._state = known.state
         """As we have last proposed it."""
         self._problem = ""
@@ -111,17 +179,16 @@ class Sequencer:
         """Both are as of `released`."""
         self._accepted = Producers()
         """As of `next_offset`."""
-        self._window: deque[_Flight] = deque()
-        self._window_bytes = self._tail_batches = 0
+        self._window = _Window(host)
+        self._tail_batches = 0
+        """The batches after the committed checkpoint, including those in the window."""
         self.retention = Retention(host, known, self)
         self.syncs = Syncs(host, self._id)
         self._unconfirmed_at: int | None = None
         self._refused_at = NEVER
         """When a batch last found no space or no copyset, unless one was released since."""
-        self._repair_due = 0
+        self._repair_target = _RepairTarget()
         self._is_spreading = False
-        self._young: deque[tuple[int, int]] = deque()
-        """Time and offset of the checkpoints that the nodes have had no time to check."""
         self._loop.spawn(self._run(), self)
 
     @property
@@ -131,7 +198,7 @@ class Sequencer:
 
     @property
     def knows_end(self) -> bool:
-        """Whether `released` is the end of the partition. That also holds if it lacks nodes for an epoch."""
+        """Whether `released` is the end of the partition: recovery is committed, even if no new epoch can open."""
         is_closed = self.phase == "opening" and self._known.state.open_epoch is None
         return self.is_ready or (is_closed and self._blocker is _Blocker.NODES)
 
@@ -142,11 +209,11 @@ class Sequencer:
 
     @property
     def waits_at(self) -> tuple[bool, int] | None:
-        """If it waits for other nodes or for a disk: a value that changes when it makes progress."""
+        """None if the sequencer waits for no node or disk. Otherwise a value that changes when it makes progress."""
         if self.syncs.problem:
             return self.is_ready, self.syncs.durable(self.released)
         is_refusing = self._loop.now < self._refused_at + _REFUSING_NS
-        if self._window or is_refusing or not self.knows_end:
+        if self._window.flights or is_refusing or not self.knows_end:
             return self.is_ready, self.released
         return None
 
@@ -158,7 +225,7 @@ class Sequencer:
     @property
     def waiting_bytes(self) -> int:
         """The size of the oldest batch in flight."""
-        return self._window[0].head.size if self._window else 0
+        return self._window.flights[0].head.size if self._window.flights else 0
 
     @property
     def nodes(self) -> Nodes:
@@ -180,15 +247,15 @@ class Sequencer:
         return self.released if self.oldest is None else self.oldest.offset
 
     @property
-    def _shall_end(self) -> bool:
-        """An ended partition takes no markers. So it waits for its open transactions."""
+    def _should_end(self) -> bool:
+        """Whether the partition is closed and has no open transaction. Once ended, it could take no marker."""
         return self._known.partition.closed and not (self._accepted.open or self._producers.open)
 
     @property
     def problem(self) -> str:
-        """Why it takes no records; empty if it does."""
+        """Why the sequencer cannot accept records, for the status; empty if it can."""
         if self.phase == "active" and not self._problem:
-            placement, up = self._state.epochs[-1].placement, self._host.up()
+            placement, up = self._state.epochs[-1].placement, self._host.liveness.up()
             down = set(placement.nodes) - up
             if down and not placement.can_write(up) and not self._can_renew():
                 return f"{Problem.NO_QUORUM}: {names(down)} down"
@@ -210,28 +277,23 @@ class Sequencer:
 
     def note_missed(self) -> None:
         """Take note that a node may have missed any batch so far."""
-        self._repair_due = self.next_offset
+        self._repair_target.offset = self.next_offset
 
     def repair_due(self) -> int:
-        """Return the offset that a node must have checked to be caught up. Under load, none reaches the end."""
-        self._age_checkpoints()
-        return min(self._repair_due, self.released)
-
-    def _age_checkpoints(self) -> None:
-        while self._young and self._young[0][0] + CHECKPOINT_NS <= self._loop.now:
-            self._repair_due = max(self._repair_due, self._young.popleft()[1])
+        """Return the offset up to which a storage node must have checked its copies to count as caught up."""
+        self._repair_target.advance(self._loop.now)
+        return min(self._repair_target.offset, self.released)
 
     def depose(self) -> None:
         """Stop, because the term is over. The next recovery decides about the batches in flight."""
         self._loop.cancel(self)
         self.syncs.close()
-        self._host.window_bytes -= self._window_bytes
-        for flight in self._window:
-            flight.answer.set(Failed(Problem.DEPOSED))
+        self._window.abandon()
 
-    # ---- the life of an epoch -------------------------------------------------------------
+    # ---- opening and closing epochs -------------------------------------------------------
 
     async def _run(self) -> None:
+        """Recover the previous epoch, and then either lead a new epoch or end the partition."""
         self._loop.spawn(self.retention.run(), self)
         if self._state.open_epoch is not None:
             await self._close(self._state.open_epoch)
@@ -240,13 +302,14 @@ class Sequencer:
         self._enter("opening")
         await self._confirm()
         await self._await_contact()
-        while blocked := self._why_not_open():
-            self._blocker, self._problem = blocked[0], blocked[0].value.format(blocked[1])
+        while blocked := self._find_blocker():
+            self._blocker, number = blocked
+            self._problem = self._blocker.value.format(number)
             await self._commit()
-            await self._loop.until(lambda: not self._why_not_open(), self._known.changed)
+            await self._loop.until(lambda: not self._find_blocker(), self._known.changed)
             await self._confirm()
         self._blocker, self._problem = None, ""
-        if self._shall_end or self._state.ended:
+        if self._should_end or self._state.ended:
             self._state = replace(self._state, ended=True)
             await self._commit()
             self._enter("ended")
@@ -254,6 +317,7 @@ class Sequencer:
             await self._lead()
 
     async def _confirm(self) -> None:
+        """Wait until the catalog and the members are current. Meanwhile `unconfirmed_ns` measures the wait."""
         self._unconfirmed_at = self._loop.now
         await self._host.confirm()
         self._unconfirmed_at = None
@@ -262,7 +326,7 @@ class Sequencer:
         """Recover an epoch. Its closing record goes to Raft with the next commit."""
         recovery = self._recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
         tail: list[copies.Found] = []
-        for timeout in patience():
+        for timeout in growing_timeouts():
             self._enter("sealing")
             tail = recovery.tail(await recovery.seal())
             self._enter("recovering")
@@ -272,47 +336,62 @@ class Sequencer:
                 break
         self._recovery = None
         for found in tail:
-            self._count(found.head)
+            self._advance_released(found.head)
         assert self.released >= epoch.start, "an epoch never ends before it begins"
         epochs = (*self._state.epochs[:-1], replace(epoch, end=self.released))
         self._state = replace(self._state, epochs=epochs)
 
     async def _await_contact(self) -> None:
-        """Wait briefly for the nodes that the node set would have. A failover does not wait for its cause."""
-        host, loop, began = self._host, self._loop, min(self.began_ns.values())
-        former = {epoch.sequencer for epoch in self._state.epochs[-1:]}
+        """Wait briefly for the nodes that belong in the next node set, but have not stored in this term yet.
+
+        The previous sequencer is not awaited, because its failure has probably caused this term.
+        """
+        host = self._host
+        loop = self._loop
+        liveness = host.liveness
+        began = min(self.began_ns.values())
+        previous_sequencer = {epoch.sequencer for epoch in self._state.epochs[-1:]}
         while loop.now < began + _STORED_NS + host.round_trip_ns + loop.slack_ns:
-            expected = host.up()
+            expected = liveness.up()
             if loop.now < began + _CONTACT_NS + host.round_trip_ns:
-                expected = expected | (set(host.members) - host.disconnected() - former)
-            if self._choose(self._working()) == self._choose(expected - host.graylist()):
+                may_be_up = set(host.members) - liveness.disconnected() - previous_sequencer
+                expected = expected | may_be_up
+            if self._choose_placement(self._working_nodes()) == self._choose_placement(
+                expected - liveness.graylist()
+            ):
                 return
             await loop.sleep(max(MS, (loop.now - began) // 16))
 
-    def _working(self) -> set[int]:
-        return self._host.storing(self._id) - self._host.graylist()
+    def _working_nodes(self) -> set[int]:
+        """Return the nodes that store in this term and have not failed a recent probe."""
+        return self._host.liveness.storing(self._id) - self._host.liveness.graylist()
 
-    def _choose_best(self) -> Placement:
-        """Trust further nodes only if the working ones are too few. They may only have been slow."""
-        for nodes in (self._working(), self._host.storing(self._id)):
-            if (placement := self._choose(nodes)).can_write(nodes):
+    def _best_placement(self) -> Placement:
+        """Choose the placement of a new epoch from the most trusted nodes that can form a write quorum.
+
+        If the working nodes are too few, it admits graylisted nodes, and then all that are up. They may only
+        have been slow.
+        """
+        for nodes in (self._working_nodes(), self._host.liveness.storing(self._id)):
+            if (placement := self._choose_placement(nodes)).can_write(nodes):
                 return placement
-        return self._choose(self._host.up())
+        return self._choose_placement(self._host.liveness.up())
 
-    def _choose(self, up: set[int]) -> Placement:
+    def _choose_placement(self, up: set[int]) -> Placement:
+        """Return the placement that a new epoch would get if these nodes were up."""
         host = self._host
         return self._known.log.placement(
             self._id, host.members, host.node, up, regions=host.regions
         )
 
-    def _why_not_open(self) -> tuple[_Blocker, int] | None:
-        """Return the blocker, and the number for its text."""
+    def _find_blocker(self) -> tuple[_Blocker, int] | None:
+        """Return what prevents a new epoch, with the number for the blocker's text; None if nothing does."""
         host, known = self._host, self._known
         parents = filter(None, map(host.partitions.get, known.partition.parents))
         if waiting := [parent.number for parent in parents if not parent.state.ended]:
             return _Blocker.PARENT, waiting[0]
         nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
-        if len(nodes) < needed and not self._shall_end:
+        if len(nodes) < needed and not self._should_end:
             return _Blocker.NODES, needed
         return None
 
@@ -322,7 +401,7 @@ class Sequencer:
         assert self._state.open_epoch is None, "the last epoch is closed before the next one opens"
         assert self.next_offset == self.released, "an epoch begins where the last one has ended"
         settings = known.log.nodes, known.log.replication, host.members
-        placement = self._choose_best()
+        placement = self._best_placement()
         opening = Epoch(self.term, host.node, placement, self.released, None, host.wall_ms())
         self._state = replace(self._state, epochs=(*self._state.epochs, opening))
         await self._commit()
@@ -334,12 +413,12 @@ class Sequencer:
         await self._loop.until(
             lambda: (
                 settings != (known.log.nodes, known.log.replication, host.members)
-                or self._shall_end
+                or self._should_end
             ),
             known.changed,
         )
         await host.drain(self._id)
-        host.end_term(self._id, self.term)
+        host.proposals.end_term(self._id, self.term)
 
     def spread_copies(self) -> None:
         """Renew the epoch as soon as that spreads its copies better, as after the return of a region."""
@@ -348,30 +427,35 @@ class Sequencer:
             self._loop.spawn(self._spread_copies(), self)
 
     async def _spread_copies(self) -> None:
+        """Poll until working nodes allow a better spread over the regions, and then end the term."""
         host = self._host
         while self._could_spread(set(host.members)):
             await self._loop.sleep(_SPREAD_NS - self._loop.now % _SPREAD_NS)
-            if not self._could_spread(self._working()):
+            if not self._could_spread(self._working_nodes()):
                 continue
-            await host.probe()
-            if self._could_spread(self._working()) and self._can_renew():
+            await host.liveness.probe()
+            if self._could_spread(self._working_nodes()) and self._can_renew():
                 await host.drain(self._id)
-                host.end_term(self._id, self.term)
+                host.proposals.end_term(self._id, self.term)
         self._is_spreading = False
 
     def _could_spread(self, up: set[int]) -> bool:
-        placement, regions = self._state.epochs[-1].placement, self._host.regions
-        now, best = (region_counts(x.copysets[0], regions) for x in (placement, self._choose(up)))
-        return best < now or placement.has_moved(regions)
+        """Tell whether a new epoch on `up` would cover the regions more evenly, or a node has changed its region."""
+        regions = self._host.regions
+        placement = self._state.epochs[-1].placement
+        current = region_counts(placement.copysets[0], regions)
+        possible = region_counts(self._choose_placement(up).copysets[0], regions)
+        return possible < current or placement.has_moved(regions)
 
     def end_epoch(self, request: EndEpoch) -> None:
-        """See `EndEpoch`."""
+        """End the active epoch. During a recovery, only record whether the operator accepts a loss."""
         if self._recovery is not None:
             self._recovery.accepts_loss |= request.accept_loss
         elif self.phase == "active":
-            self._host.end_term(self._id, request.term)
+            self._host.proposals.end_term(self._id, request.term)
 
     def _enter(self, phase: Phase) -> None:
+        """Begin a phase, and wake the coroutines that wait for the partition."""
         assert not self.is_ready, "a new epoch needs a new term, and so a new sequencer"
         self.phase = phase
         self.began_ns.setdefault(phase, self._loop.now)
@@ -383,6 +467,7 @@ class Sequencer:
         checkpoint = Checkpoint(self.released, self.totals, producers, opened)
         assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
         await self.syncs.reach(checkpoint.offset)
+        # Another commit may have proposed a newer checkpoint during that wait.
         checkpoint = max(checkpoint, self._state.checkpoint, key=attrgetter("offset"))
         if start > self._state.start:
             self._state = replace(self._state, start=start)
@@ -390,13 +475,15 @@ class Sequencer:
         assert checkpoint.stable <= checkpoint.offset
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
         version = self._state.version
-        while not self._host.propose(self._id, self.term, self._state):
+        while not self._host.proposals.propose(self._id, self.term, self._state):
             await self._loop.sleep(10 * MS)
         await self._loop.until(lambda: self._known.state.version >= version, self._known.changed)
 
     async def _write_checkpoints(self) -> None:
+        """Commit a checkpoint every second while batches are released, or earlier after many batches."""
+
         def released_batches() -> int:
-            return self._tail_batches - len(self._window)
+            return self._tail_batches - len(self._window.flights)
 
         changed = self._known.changed
         while True:
@@ -408,25 +495,29 @@ class Sequencer:
             )
             covered = released_batches()
             await self._commit()
-            self._age_checkpoints()
-            self._young.append((self._loop.now, self._known.state.checkpoint.offset))
+            self._repair_target.add_checkpoint(self._known.state.checkpoint.offset, self._loop.now)
             self._tail_batches -= covered
-            assert self._tail_batches >= len(self._window), (
+            assert self._tail_batches >= len(self._window.flights), (
                 "a checkpoint covers only released batches"
             )
 
     # ---- the path of a batch --------------------------------------------------------------
 
     async def append(self, request: Append) -> Reply:
-        """See `Append`. Raises `RefusalError`."""
+        """Number a batch, replicate it, and answer when it is released. Raises `RefusalError`.
+
+        With `Append.is_early`, answer as soon as the batch has its offset.
+        """
         if not self.is_ready:
             raise RefusalError(Problem.NOT_READY, self.problem)
         origin, times = request.origin, _times_of(request)
         if origin.marker and (self.phase == "ended" or self._accepted.is_past(origin)):
             return Done(self.released)
         offset = self._accepted.duplicate(origin, len(times))
-        if offset is not None:
-            flight = next((each for each in self._window if each.head.offset == offset), None)
+        if offset is not None:  # a retry gets the answer of the original, which may be in flight
+            flight = next(
+                (sent for sent in self._window.flights if sent.head.offset == offset), None
+            )
             return Done(offset) if flight is None else await flight.answer
         if self.phase == "ended":
             return Failed(Problem.CLOSED, log=self._known.log)
@@ -442,11 +533,9 @@ class Sequencer:
             raise
         if request.at not in (None, self.next_offset):
             raise RefusalError(Problem.MISPLACED)
-        flight = _Flight(self._number(request, times), Later(), self._meter.clock())
+        flight = _Flight(self._number(request, times), Future(), self._meter.clock())
         self._accepted.add(flight.head)
-        self._window.append(flight)
-        self._window_bytes += flight.head.size
-        self._host.window_bytes += flight.head.size
+        self._window.push(flight)
         self._tail_batches += 1
         self.next_offset = flight.head.end
         self._loop.spawn(self._replicate(flight, request.payload), self)
@@ -455,13 +544,13 @@ class Sequencer:
         return await flight.answer
 
     @property
-    def newest_outcome(self) -> Later[Reply]:
-        """It is set when the batch that was just numbered is released, or when the term ends."""
-        return self._window[-1].answer
+    def newest_outcome(self) -> Future[Reply]:
+        """The future answer for the batch that was just numbered. It is set on release, or when the term ends."""
+        return self._window.flights[-1].answer
 
     async def confirm_term(self, wait_ns: int = 0) -> None:
         """Raise `RefusalError` unless Raft still commits for this sequencer."""
-        confirmed: Later[None] = Later()
+        confirmed: Future[None] = Future()
 
         async def commit() -> None:
             await self._commit()
@@ -474,17 +563,17 @@ class Sequencer:
             raise RefusalError(Problem.NOT_READY, "the sequencer cannot confirm its term")
 
     def _number(self, request: Append, times: list[int]) -> Head:
-        """Make the head of the next batch. Raises `RefusalError` if it could not be stored now."""
+        """Make the head of the next batch. Raises `RefusalError` if the batch could not be stored now."""
+        flights = self._window.flights
         assert self.phase == "active"
         assert self._known.state.open_epoch is not None, "Raft has the epoch before its records"
-        assert self.next_offset == (self._window[-1].head.end if self._window else self.released)
-        size, up = len(request.payload), self._host.up()
+        assert self.next_offset == (flights[-1].head.end if flights else self.released)
+        size = len(request.payload)
+        up = self._host.liveness.up()
         if not self._host.has_space(size):
             self._refused_at = self._loop.now
             raise RefusalError(Problem.DISK_FULL)
-        own, total = self._window_bytes, self._host.window_bytes
-        is_full = own >= WINDOW_BYTES or is_exhausted(NODE_WINDOW_BYTES, total=total, own=own)
-        if is_full or self._tail_batches >= TAIL_BATCHES_MAX:
+        if self._window.is_full() or self._tail_batches >= TAIL_BATCHES_MAX:
             raise RefusalError(Problem.BUSY, self._problem)
         placement = self._state.epochs[-1].placement
         copyset = placement.pick(self._id, self.next_offset, up)
@@ -492,31 +581,28 @@ class Sequencer:
             self._refused_at = self._loop.now
             self._avoid_dead_nodes()
             raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")
-        before = self._window[-1].head.totals if self._window else self.totals
-        now_ms = max(before.appended_ms, self._host.wall_ms())
-        newest_ms = max(*times, 0 if all(times) else now_ms)
-        dated_ms = max(before.dated_ms, now_ms if request.origin.marker else newest_ms)
+        before = flights[-1].head.totals if flights else self.totals
         return Head(
-            self._id,
-            self.term,
-            self.next_offset,
-            len(times),
-            copyset,
-            self.syncs.durable(self.released),
-            Totals(before.size + size, now_ms, max(before.time_ms, newest_ms), now_ms - dated_ms),
-            request.origin,
-            size,
-            request.crc,
-            request.codec,
+            partition=self._id,
+            epoch=self.term,
+            offset=self.next_offset,
+            count=len(times),
+            copyset=copyset,
+            released=self.syncs.durable(self.released),
+            totals=_totals_after(before, request, times, self._host.wall_ms()),
+            origin=request.origin,
+            size=size,
+            crc=request.crc,
+            codec=request.codec,
         )
 
     async def _replicate(self, flight: _Flight, payload: Buffer) -> None:
-        """Send a batch until it has its write quorum. A node that misses it repairs that later."""
+        """Send a batch to its copyset until it has its write quorum. A node that misses it repairs that later."""
         request = Store(self._id, self.term, flight.head, payload)
         needed, lacking = self._state.epochs[-1].placement.replication.w, set(flight.head.copyset)
         late: set[int] = set()
-        for timeout in patience():
-            nodes = lacking & self._host.up()
+        for timeout in growing_timeouts():
+            nodes = lacking & self._host.liveness.up()
             if nodes != lacking:
                 self.note_missed()
             replies = await copies.store(self._loop, nodes, request, needed, timeout, late=late)
@@ -525,8 +611,8 @@ class Sequencer:
             flight.is_buffered |= Buffered in map(type, replies.values())
             if needed <= 0:
                 break
-            why = "; ".join(f"n{node}: {replies.get(node, 'down')}" for node in sorted(lacking))
-            self._problem = f"offset {flight.head.offset} has no write quorum ({why})"
+            reasons = "; ".join(f"n{node}: {replies.get(node, 'down')}" for node in sorted(lacking))
+            self._problem = f"offset {flight.head.offset} has no write quorum ({reasons})"
             if len(nodes - stored) < needed:
                 self._avoid_dead_nodes()
             await self._loop.sleep(timeout // 16)
@@ -534,58 +620,76 @@ class Sequencer:
         self._release()
 
     def _avoid_dead_nodes(self) -> None:
-        """End the epoch if the next one would work."""
+        """End the epoch if a new one on the working nodes could write. An epoch lasts at least half a second."""
         is_young = self._loop.now < self.began_ns["active"] + SECOND // 2
         if not is_young and self._can_renew():
-            self._host.end_term(self._id, self.term)
+            self._host.proposals.end_term(self._id, self.term)
 
     def _can_renew(self) -> bool:
         """Tell whether the working nodes can seal this epoch, and can write in the next one."""
-        up = self._working()
-        return self._state.epochs[-1].placement.can_seal(up) and self._choose(up).can_write(up)
+        up = self._working_nodes()
+        return self._state.epochs[-1].placement.can_seal(up) and self._choose_placement(
+            up
+        ).can_write(up)
 
     def _release(self) -> None:
-        while self._window and self._window[0].has_quorum:
-            flight = self._window.popleft()
-            assert flight.head.offset == self.released, (
-                "batches are released in order, without holes"
-            )
-            assert flight.head.epoch == self.term
-            self._window_bytes -= flight.head.size
-            self._host.window_bytes -= flight.head.size
-            self._problem, self._refused_at = "", NEVER
-            self._count(head := flight.head)
+        """Release the oldest batches that have their write quorum, and answer their producers."""
+        window = self._window
+        while window.flights and window.flights[0].has_quorum:
+            flight = window.pop_oldest()
+            head = flight.head
+            assert head.offset == self.released, "batches are released in order, without holes"
+            assert head.epoch == self.term
+            self._problem = ""
+            self._refused_at = NEVER
+            self._advance_released(head)
             if flight.is_buffered:
                 self.syncs.note_buffered(head)
             if not head.origin.marker:
                 self._meter.acknowledge(Writes(head.count, head.size, flight.arrived_ns))
-            flight.answer.set(Done(flight.head.offset))
-        assert bool(self._window) == (self._window_bytes > 0)
+            flight.answer.set(Done(head.offset))
+        assert bool(window.flights) == (window.size > 0)
         self._known.changed.fire()
 
-    def _count(self, head: Head) -> None:
-        self.released, self.totals = head.end, head.totals
+    def _advance_released(self, head: Head) -> None:
+        """Move the released offset, the totals and the producer table past a batch."""
+        self.released = head.end
+        self.totals = head.totals
         self._producers.add(head)
 
     # ---- trimming -------------------------------------------------------------------------
 
     def trim(self, offset: int) -> None:
-        """Begin to give up the stable records below an offset. This works in any phase."""
+        """Begin to delete the stable records below an offset. This works in any phase."""
         if self._state.start < offset <= self.stable:
             self._loop.spawn(self._commit(offset), self)
 
     async def search(self, total: Total, limit: int) -> int:
-        """Return an offset before which a total is below a limit. If nodes are down, it may be too low."""
+        """Find the offset at which one of the `Totals` reaches `limit`. If nodes are down, the result may be too low."""
         offset, released = self._state.start, self.released
         if getattr(self.totals, total) < limit:
             return released
         for epoch in self._state.epochs:
             request = Search(self._id, epoch.number, offset, epoch.limit(released), total, limit)
-            replies = await self._loop.ask_all(self._host.up(), request, SECOND)
+            replies = await self._loop.ask_all(self._host.liveness.up(), request, SECOND)
             offset = max([offset, *(done.offset for done in only(Done, replies).values())])
             if offset < request.end:
                 break
         return offset
+
+
+def _totals_after(before: Totals, request: Append, times: list[int], wall_ms: int) -> Totals:
+    """Return the partition's totals with one more batch. No time falls, even if the clock steps back."""
+    now_ms = max(before.appended_ms, wall_ms)
+    # A record with time 0 counts with the time of its append.
+    newest_ms = max(*times, 0 if all(times) else now_ms)
+    dated_ms = max(before.dated_ms, now_ms if request.origin.marker else newest_ms)
+    return Totals(
+        size=before.size + len(request.payload),
+        appended_ms=now_ms,
+        time_ms=max(before.time_ms, newest_ms),
+        behind_ms=now_ms - dated_ms,
+    )
 
 
 def _times_of(request: Append) -> list[int]:

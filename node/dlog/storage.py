@@ -22,7 +22,7 @@ import msgspec
 
 from node.dlog.copies import READ_BYTES
 from node.dlog.epochs import PartitionState
-from node.dlog.loop import Later
+from node.dlog.loop import Future
 from node.dlog.messages import (
     HEADS_MAX,
     Batches,
@@ -93,21 +93,21 @@ class Storage:
         self._live_in: Counter[int] = Counter()
         """Bytes by segment. They must move before it can be released."""
         self._dead_bytes = self._check_at = 0
-        self._writing: dict[tuple[int, int, int], Later[None]] = {}
+        self._writing: dict[tuple[int, int, int], Future[None]] = {}
         self.awaited: dict[tuple[int, int, int], Head] = {}
         """The batches among them that a sequencer has sent."""
         self.written_bytes = 0
         self._states: dict[int, PartitionState | None] = {}
         self.seals = {number: group.term for number, group in recovered.groups.items()}
-        self._sealing: dict[int, Later[None]] = {}
+        self._sealing: dict[int, Future[None]] = {}
         self._completed: deque[AppendHandle] = deque()
         self.log.on_complete = self._on_complete
         found = recovered.groups.get(_BATCHES)
         self._index = found.last_index if found else 0
         self._written_index = self._synced_index = self._index
         """The log's records are written up to the first, and durable up to the second."""
-        self._flushed: Later[None] | None = None
-        self._probed: Later[None] | None = None
+        self._flushed: Future[None] | None = None
+        self._probed: Future[None] | None = None
         for payload, head in pairwise(found.batches if found else ()):
             if not head.term:
                 self._add(_Copy(unpack_head(self.log.read(_BATCHES, head).body), payload))
@@ -157,25 +157,25 @@ class Storage:
             index = max((copy.payload.base_index + 1 for copy in found if copy), default=0)
         while self._synced_index < index:
             if self._flushed is None:
-                self._flushed = Later()
+                self._flushed = Future()
                 self.log.flush(partial(self._on_flushed, self._flushed))
             await self._flushed
 
-    def _on_flushed(self, flushed: Later[None], _: AppendHandle) -> None:
+    def _on_flushed(self, flushed: Future[None], _: AppendHandle) -> None:
         self._synced_index, self._flushed = self._written_index, None
         flushed.set(None)
 
-    def keep(self, batch: Batch) -> Later[None]:
+    def keep(self, batch: Batch) -> Future[None]:
         """Write a missing copy, but leave the space that `collect` needs. Raises `RefusalError`."""
         return self._keep(batch, self._disk.free_bytes - self._disk.working.total)
 
-    def _keep(self, batch: Batch, free: int) -> Later[None]:
+    def _keep(self, batch: Batch, free: int) -> Future[None]:
         head, queued = batch.head, self.log.queued_bytes
         name = head.partition, head.epoch, head.offset
         if name in self._writing:
             return self._writing[name]
         if self._find(*name) is not None:
-            durable: Later[None] = Later()
+            durable: Future[None] = Future()
             durable.set(None)
             return durable
         if self.log.disk_full or head.size > free // 4:
@@ -184,12 +184,12 @@ class Storage:
             raise RefusalError(Problem.BUSY)
         return self.write(batch)
 
-    def write(self, batch: Batch) -> Later[None]:
+    def write(self, batch: Batch) -> Future[None]:
         """Write a batch. Once it is written, it replaces an earlier copy."""
         head, index = batch.head, self._index + 1
         assert len(batch.payload) == head.size, "the receiver of a payload has checked it"
         self._index += 2
-        durable: Later[None] = Later()
+        durable: Future[None] = Future()
         self._writing[head.partition, head.epoch, head.offset] = durable
         header = RecordHeader(Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc)
         last = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
@@ -197,7 +197,7 @@ class Storage:
         self.log.append_as_one([SharedRecord(header.pack(), batch.payload), last], context)
         return durable
 
-    def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:
+    def _written(self, head: Head, index: int, durable: Future[None], handle: AppendHandle) -> None:
         self._writing.pop((head.partition, head.epoch, head.offset), None)
         self.awaited.pop((head.partition, head.epoch, head.offset), None)
         self.written_bytes += head.size
@@ -213,7 +213,7 @@ class Storage:
         """See `Seal`. The log keeps its order, so all batches that came before the seal are in the answer."""
         if request.term > self.seals.get(group, 0):
             self.seals[group] = request.term
-            durable = self._sealing[group] = Later()
+            durable = self._sealing[group] = Future()
             self.log.append(
                 [hard_state_record(group, request.term, 0)], lambda _: durable.set(None)
             )
@@ -230,7 +230,7 @@ class Storage:
         if self.log.disk_full or self._disk.disk_full or size > self._disk.free_bytes // 4:
             raise RefusalError(Problem.DISK_FULL)
         if self._probed is None or self._probed.done:
-            probed = self._probed = Later()
+            probed = self._probed = Future()
             self.log.append([hard_state_record(group, self.seals.get(group, 0), 0)], lambda _: None)
             self.log.flush(lambda _: probed.set(None))
         await self._probed
@@ -353,7 +353,7 @@ class Storage:
                 return
             await moved[-1]
 
-    def _move_oldest(self) -> list[Later[None]]:
+    def _move_oldest(self) -> list[Future[None]]:
         """Write some live batches of the oldest segment again, if there is space for all of them."""
         log, oldest = self.log, self._on_disk[0].segment
         needed, prepared = self._live_in[oldest], log.prepared_bytes - log.reserve_bytes // 4
@@ -364,7 +364,7 @@ class Storage:
                 " records; trim the logs with the oldest records, or free some space"
             )
             return []
-        moved: list[Later[None]] = []
+        moved: list[Future[None]] = []
         room = min(READ_BYTES, free // 8)
         for copy in islice(self._on_disk, HEADS_MAX):
             if copy.live:

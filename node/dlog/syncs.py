@@ -19,7 +19,7 @@ from typing import Final
 from node.dlog import copies
 from node.dlog.epochs import Epoch
 from node.dlog.host import Host, names
-from node.dlog.loop import Signal, patience
+from node.dlog.loop import Signal, growing_timeouts
 from node.dlog.messages import Sync
 from node.dlog.records import Head
 from node.dlog.refusals import Problem, RefusalError
@@ -84,8 +84,8 @@ class Syncs:
         """Sync what is wanted, for ever. If copies are gone, `renew` the epoch: its recovery handles that."""
         loop = self._host.loop
         while await loop.until(lambda: not self.has(self._wanted), self._changed):
-            for attempt, timeout in enumerate(patience()):
-                start, up = self._start, self._host.up()
+            for attempt, timeout in enumerate(growing_timeouts()):
+                start, up = self._start, self._host.liveness.up()
                 silent = await self._sync(epoch, timeout)
                 if self._start > start:
                     break
@@ -103,7 +103,7 @@ class Syncs:
         nodes, needed = set(epoch.placement.nodes), epoch.placement.replication.w
         span = Sync(self._id, epoch.number, self._start, self._end)
         stretch, answered = await copies.survey(
-            self._host.loop, nodes & self._host.up(), span, timeout, needed
+            self._host.loop, nodes & self._host.liveness.up(), span, timeout, needed
         )
         for each in stretch:
             if isinstance(each, copies.Gap) or len(each.holders) < needed:

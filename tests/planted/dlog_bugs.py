@@ -16,12 +16,12 @@ from cluster.client.dlog.percolator.transaction import Transaction
 from cluster.client.dlog.transactions import Transactions
 from cluster.testing.sim.world.plan import Profile
 from node.dlog import cleaner
+from node.dlog.partition_table import PartitionTable
 from node.dlog.quorums import Placement
 from node.dlog.recovery import Recovery
 from node.dlog.repair import Repair
 from node.dlog.retention import Retention
 from node.dlog.sequencer import Sequencer
-from node.dlog.service import Dlog
 from node.dlog.storage import Storage
 
 Edit = tuple[Any, str, str]
@@ -54,7 +54,7 @@ TRANSACTION_BUGS: dict[str, Edit] = {
     "the next transaction does not wait for the markers": (Transactions._finish, "await self._map.loop.gather(marks)", "await self._map.loop.gather(__import__('itertools').islice(marks, 1))"),
     "an expired transaction commits": (Transactions._time_out, "fenced, \"abort\"", "state, \"commit\""),
     "a checkpoint forgets open transactions": (Sequencer.producers, "tuple(self._producers.open.values())", "()"),
-    "a partition ends with an open transaction": (vars(Sequencer)["_shall_end"].fget, "self._accepted.open or self._producers.open", "False"),
+    "a partition ends with an open transaction": (vars(Sequencer)["_should_end"].fget, "self._accepted.open or self._producers.open", "False"),
     "compaction counts aborted records": (cleaner._Keys.without_older, "counts and ", ""),
     "a read ignores locks": (Transaction.get, "row.lock is not None", "False"),
     "the last committer wins": (Transaction._prewrite, "row.newest >= self._start", "False"),
@@ -68,7 +68,7 @@ SETTINGS_BUGS: dict[str, Edit] = {
     "retention trusts an old catalog": (Retention.run, "await host.confirm()", "pass"),
     "compaction trusts an old catalog": (cleaner.Cleaner._pass, "await self._confirm(storage)", "pass"),
     "a new epoch trusts an old catalog": (Sequencer._confirm, "await self._host.confirm()", "pass"),
-    "a node keeps the partitions of an old catalog": (Dlog._take_catalog, "keys() - listed", "keys() & self._removed"),
+    "a node keeps the partitions of an old catalog": (PartitionTable.apply_catalog, "keys() - listed", "keys() & removed"),
     "a short copyset never grows": (Repair._step, "or is_short ", ""),
 }  # fmt: skip
 PROFILES: dict[str, Profile] = {

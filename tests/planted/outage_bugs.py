@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack, contextmanager
 
+from node.dlog.liveness import Liveness
 from node.dlog.watchdog import Watchdog
 from node.policy import abdication, preference
 from node.policy.state import Backoff
@@ -20,8 +21,8 @@ BUGS = {
         (Leadership._skip_received, "progress.arrived(received, 0)", "pass"),
     ]),
     "a storage node that is heard is healthy": ("dlog", Clue(63, "an append did not complete"), [
-        (Watchdog.storing, "return nodes", "return self._host.up()"),
-        (Watchdog.probe, "    self._gray = nodes", "    stored = host.up(); self._gray = nodes"),
+        (Liveness.storing, "return nodes", "return self.up()"),
+        (Liveness.probe, "    self._gray = nodes", "    stored = self.up(); self._gray = nodes"),
     ]),
     "a sequencer never hands over": ("dlog", Clue(43, "an append did not complete"), [
         (Watchdog._free, "if not stuck:", "if True:"),

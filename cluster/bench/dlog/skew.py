@@ -34,7 +34,7 @@ from cluster.testing.sim.world.map import MapClient
 from cluster.testing.sim.world.network import LinkProfile
 from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.world import World
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future, Loop
 from node.limits import MIB
 from wal import SyncPolicy
 from wal.common.quantiles import quantile
@@ -116,7 +116,7 @@ class _QuietWorld(World):
         self._client = MapClient(self, self.nodes, lambda: self._loop.run(self.heap.now))
 
     def measure(self, trial: _Trial) -> Row:
-        row: Later[Row] = Later()
+        row: Future[Row] = Future()
 
         async def run() -> None:
             await self._loop.sleep(SECOND)  # until there is a leader

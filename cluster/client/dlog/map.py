@@ -11,7 +11,7 @@ from cluster.client.dlog.errors import LogError
 from cluster.client.paging import ALL, WAIT_MS, changed, read_all
 from cluster.client.store import with_prefix
 from cluster.client.types import ClientError, DefiniteError, Get, ModelQuery, Range
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future, Loop
 from node.formats import NewerFormatError, check_json_format
 from node.kv import commands
 from node.kv.commands import Operation, OutcomeCode
@@ -55,7 +55,7 @@ class Map:
     """All methods are linearizable, and raise `ClientError`."""
 
     def __init__(
-        self, loop: Loop, submit: Callable[[Subject], Later[Any]], wall_ms: Callable[[], int]
+        self, loop: Loop, submit: Callable[[Subject], Future[Any]], wall_ms: Callable[[], int]
     ) -> None:
         """`submit` gives a result or a `ClientError`. `wall_ms` is the Unix time of this client."""
         self.loop, self.wall_ms, self._submit = loop, wall_ms, submit

@@ -32,7 +32,7 @@ from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.common.arguments import check_integer, check_number
 from cluster.common.closing import EXITING, Closing
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later
+from node.dlog.loop import Future as LoopFuture
 from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records
 from node.limits import MIB
 from wal.arguments import wrong_type
@@ -47,7 +47,7 @@ class _Delivery:
     future: Future[None]
 
     def __init__(self, deadline: int, partition: int | None) -> None:
-        self.done: Later[Chunk] = Later()
+        self.done: LoopFuture[Chunk] = LoopFuture()
         self.chunk = Chunk([], [], deadline, self.done.set, partition, is_divisible=True)
         self.size = 0
 

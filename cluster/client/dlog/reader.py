@@ -30,7 +30,7 @@ from node.dlog.catalog import LogSpec
 from node.dlog.copies import Found, Gap
 from node.dlog.epochs import Epoch
 from node.dlog.host import names
-from node.dlog.loop import LATE_NS, patience
+from node.dlog.loop import LATE_NS, growing_timeouts
 from node.dlog.messages import HEADS_MAX, Describe, Ends, Failed, Follow, Place
 from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Head, unpack_records
 from node.limits import KIB
@@ -163,7 +163,7 @@ class Reader:
 
         Raises `GapError`, and moves behind the gap. Raises another `ClientError`, and stays.
         """
-        timeouts = patience(500 * MS)
+        timeouts = growing_timeouts(500 * MS)
         while True:
             timeout, trouble = next(timeouts), ""
             if not self._ahead.is_ready and not await self._has_news(deadline):

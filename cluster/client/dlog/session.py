@@ -19,7 +19,8 @@ from cluster.client.future import ClientFuture
 from cluster.client.types import LOCAL, DefiniteError, IndefiniteError
 from cluster.common.closing import EXITING
 from node.dlog import messages
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future as LoopFuture
+from node.dlog.loop import Loop
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.raft.types import Buffer, NodeId
@@ -89,18 +90,18 @@ class Session:
         """
         client, mode = client.allowing_reserved(), None if copy_of is None else LOCAL
 
-        def submit(subject: Subject) -> Later[Any]:
-            later: Later[Any] = Later()
+        def submit(subject: Subject) -> LoopFuture[Any]:
+            outcome: LoopFuture[Any] = LoopFuture()
 
             def answered(future: ClientFuture[Any]) -> None:
                 async def hand_over() -> None:
-                    later.set(future.exception() or future.result())
+                    outcome.set(future.exception() or future.result())
 
                 with contextlib.suppress(DefiniteError):  # the session is closed
                     self.submit(hand_over)
 
             client.submit(subject, node=copy_of, mode=mode).add_done_callback(answered)
-            return later
+            return outcome
 
         return Map(self._loop, submit, lambda: time_ns() // MS)
 

@@ -20,7 +20,7 @@ from cluster.client.dlog.errors import FINAL, error_of
 from cluster.client.dlog.router import Router
 from cluster.client.types import ClientError
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later, Signal, patience
+from node.dlog.loop import Future, Signal, growing_timeouts
 from node.dlog.messages import Append, Done, Failed, Reply
 from node.dlog.producers import BATCHES_KEPT
 from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
@@ -95,7 +95,7 @@ class _Batch(msgspec.Struct):
     reached: int
     """An offset that the partition had reached before the first try."""
     made_ns: int
-    answer: Later[Reply] | None = None
+    answer: Future[Reply] | None = None
     doubts: int = 0
     """Attempts that were not definitely refused."""
 
@@ -191,7 +191,7 @@ class _Pipeline:
         return (self._batches[0].pieces if self._batches else self._waiting)[0].chunk.deadline
 
     async def _run(self) -> None:
-        timeouts, pause, failed_at = patience(SECOND), MS, None
+        timeouts, pause, failed_at = growing_timeouts(SECOND), MS, None
         while self._batches or self._waiting:
             node, failure = self._router.sequencers.get(self._id), None
             if node is None:
@@ -200,7 +200,7 @@ class _Pipeline:
             elif failure := await self._stream(node, next(timeouts)):
                 self._router.failed(self._id, node, failure)
                 if failed_at is not self._batches[0]:
-                    timeouts, pause, failed_at = patience(SECOND), MS, self._batches[0]
+                    timeouts, pause, failed_at = growing_timeouts(SECOND), MS, self._batches[0]
             if failure is not None:
                 await self._react(failure)
                 await self._loop.sleep(pause)

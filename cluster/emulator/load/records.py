@@ -21,7 +21,7 @@ from cluster.client.types import ClientError
 from cluster.emulator.knobs.records import COPIES, LOG, Layout
 from cluster.emulator.load.offsets import AcknowledgedRecords
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later
+from node.dlog.loop import Future as LoopFuture
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
 from node.kv.model import KeyValue
@@ -68,7 +68,7 @@ class RecordTarget:
         return self._admin.session.submit(lambda: self._append(key, value, timeout))
 
     async def _append(self, key: bytes, value: bytes, timeout_s: float) -> Outcome:
-        writer, answer = self._writer, Later[Outcome | ClientError]()
+        writer, answer = self._writer, LoopFuture[Outcome | ClientError]()
         assert writer is not None
 
         def count(chunk: Chunk) -> None:

@@ -30,7 +30,7 @@ from cluster.services.kafka.brokers import Brokers
 from cluster.services.kafka.leaders import Leaders
 from node.dlog import messages as m
 from node.dlog.catalog import PARTITIONS_MAX
-from node.dlog.loop import Later, Loop, Signal
+from node.dlog.loop import Future, Loop, Signal
 from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
@@ -91,7 +91,7 @@ class Backlogs:
         backlog = self._of(partition)
         return await self.loop.until(lambda: not backlog.owes_offsets, backlog.changed, timeout)
 
-    def track(self, request: m.Append, records: int, outcome: Later[m.Reply]) -> None:
+    def track(self, request: m.Append, records: int, outcome: Future[m.Reply]) -> None:
         """Note an attempt to store any other batch."""
         self._of(request.partition).track(request, records, outcome)
 
@@ -136,7 +136,7 @@ class _Backlog:
             return True
         return bool(self._waiting) and self._waiting[0].offset is not None
 
-    def track(self, request: m.Append, records: int, outcome: Later[m.Reply]) -> None:
+    def track(self, request: m.Append, records: int, outcome: Future[m.Reply]) -> None:
         key, others = (request.origin, request.crc), self._others
         was_in_doubt, others[key] = key in others, records
         if len(others) > _OTHERS_MAX:

@@ -23,7 +23,7 @@ from cluster.services.kafka import configs
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.wire import CodeError
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later
+from node.dlog.loop import Future as LoopFuture
 from node.dlog.messages import (
     WAIT_MS_MAX,
     Ends,
@@ -104,13 +104,13 @@ class Leaders:
 
     # ---- for the thread of the session ----------------------------------------------------
 
-    def ask(self, request: Request, timeout: int) -> Later[Reply]:
+    def ask(self, request: Request, timeout: int) -> LoopFuture[Reply]:
         """Ask the sequencer once. NOT_SEQUENCER means that this broker does not lead the partition."""
         loop, partition = self._session.router.loop, request.partition
         roles, sessions = self._topics.roles(partition), self._topics.brokers.sessions
         if roles is None:  # the node knows better whether it was removed
             return loop.ask(self._node, request, timeout)
-        result, node = Later[Reply](), self._elsewhere.get(partition, self._node)
+        result, node = LoopFuture[Reply](), self._elsewhere.get(partition, self._node)
         if node not in sessions.registered:  # it may be frozen
             node = self._node
 

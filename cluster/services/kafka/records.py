@@ -41,7 +41,7 @@ from cluster.services.kafka.redirects import redirect
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.wire import CodeError, Fields, code_of
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later
+from node.dlog.loop import Future as LoopFuture
 from node.dlog.messages import Append, Done, Failed, Locate, Place, Reply
 from node.dlog.records import PAYLOAD_BYTES_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
@@ -101,15 +101,15 @@ class _Batch(NamedTuple):
 class _Attempt(NamedTuple):
     """An append, and the question for the start of the log that goes with it."""
 
-    appended: Later[Reply]
-    place: Later[Reply]
+    appended: LoopFuture[Reply]
+    place: LoopFuture[Reply]
 
 
 class _Pipeline:
     """The batches of one connection for one partition."""
 
     def __init__(self) -> None:
-        self.sent, self.ended = Later[None](), Later[None]()
+        self.sent, self.ended = LoopFuture[None](), LoopFuture[None]()
         """Of the newest batch."""
         self.sent.set(None)
         self.ended.set(None)
@@ -250,7 +250,7 @@ class Records:
         work = batch.work
         ahead = None
         last_sent, last_ended = pipeline.sent, pipeline.ended
-        sent, ended = Later[None](), Later[None]()
+        sent, ended = LoopFuture[None](), LoopFuture[None]()
         pipeline.sent, pipeline.ended = sent, ended
         await last_sent
         if isinstance(work, Append):
@@ -378,7 +378,12 @@ class Records:
         return await self._success(partition, attempt)
 
     async def _append_without_id(
-        self, pipeline: _Pipeline, request: Append, records: int, timeout: int, sent: Later[None]
+        self,
+        pipeline: _Pipeline,
+        request: Append,
+        records: int,
+        timeout: int,
+        sent: LoopFuture[None],
     ) -> Fields:
         """Store a batch without a producer id. Set `sent` when the next batch may follow. Raises `CodeError`.
 
@@ -406,7 +411,7 @@ class Records:
         finally:
             pipeline.storing_without_id -= 1
 
-    def _let_next_follow(self, attempt: _Attempt, sent: Later[None], place: Reply) -> None:
+    def _let_next_follow(self, attempt: _Attempt, sent: LoopFuture[None], place: Reply) -> None:
         """Set `sent` if the reply to an attempt's `Locate` shows that its batch has an offset.
 
         A node begins the requests of one connection in order, and it numbers or refuses a batch at once. So a

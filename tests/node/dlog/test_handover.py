@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.dlog.handover import DRAIN_NS, Handovers
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future, Loop
 from node.dlog.messages import Done
 from node.dlog.refusals import Problem, RefusalError
 from node.raft.core import Core
@@ -25,7 +25,7 @@ class Leader:
         self.handovers = Handovers(self.loop)
 
     async def append(self, _request):
-        self.flights.append(flight := Later())
+        self.flights.append(flight := Future())
         return await flight
 
     def start(self, work):

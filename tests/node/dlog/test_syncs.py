@@ -35,7 +35,8 @@ class Desk:
         self.disks = {node: MemoryDisk() for node in NODES}
         self.nodes = {node: self.open(node) for node in NODES}
         self.loop, self.up, self.renewals = Loop(self.send), set(NODES), []
-        self.syncs = Syncs(SimpleNamespace(loop=self.loop, up=lambda: self.up), PARTITION)
+        liveness = SimpleNamespace(up=lambda: self.up)
+        self.syncs = Syncs(SimpleNamespace(loop=self.loop, liveness=liveness), PARTITION)
         epoch = Epoch(TERM, 1, Placement(Replication(), NODES), 0)
         self.loop.spawn(self.syncs.run(epoch, lambda: self.renewals.append(self.loop.now)))
 

@@ -26,7 +26,7 @@ from node.dlog import messages
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.copysets import with_substitutes
 from node.dlog.epochs import PartitionState
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future, Loop
 from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, PartitionReport, Place, Trim
 from node.dlog.records import Head, Nodes, Record
 from node.dlog.refusals import Problem
@@ -83,7 +83,7 @@ class LogUsers:
         self._hardware = Hardware()
         self._read_pause_ns = 300 * MS
         self._timer_at = FOREVER
-        self._healed: Later[None] = Later()
+        self._healed: Future[None] = Future()
         self._is_calm = False
         """Whether the random faults are over."""
         self._changes_left, self._is_changing = FOREVER, True
@@ -261,7 +261,7 @@ class LogUsers:
         del self.awaited["log"]
         self._busy.remove("the user of the liveness phase")
 
-    def _write(self, writer: LogWriter, stream: Stream) -> Later[Chunk]:
+    def _write(self, writer: LogWriter, stream: Stream) -> Future[Chunk]:
         writes: list[Write] = []
         for _ in range(stream.between(1, 3)):
             value = (b"%d" % len(self.history.writes)).ljust(stream.pick(self._plan.value_bytes))
@@ -274,7 +274,7 @@ class LogUsers:
                 self._world.note(f"record {int(write.record.value or 0)}: {outcome!r}")
             done.set(chunk)
 
-        done: Later[Chunk] = Later()
+        done: Future[Chunk] = Future()
         sizes = [BATCH_BYTES // 3] * len(writes)  # so several batches are in flight
         deadline = self._loop.now + stream.pick((300 * MS, 5 * SECOND, 5 * SECOND))
         writer.write(Chunk([write.record for write in writes], sizes, deadline, ended))

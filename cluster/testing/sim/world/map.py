@@ -11,7 +11,7 @@ from cluster.client.types import ClientConfig, Ticket
 from cluster.testing.sim.world.dlog import LogUsers, LogWorld
 from cluster.testing.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
 from node.dlog.ids import EPOCH_MS
-from node.dlog.loop import Later, Loop
+from node.dlog.loop import Future, Loop
 from node.kv.commands import Operation
 from node.raft.types import FOREVER, NodeId
 from wal.common.quantities import MS, SECOND
@@ -29,7 +29,7 @@ class MapClient:
         """`run` continues the coroutines that have got an answer."""
         self._heap, self._network, self._nodes, self._run = world.heap, world.network, nodes, run
         self._core = ClientCore(CLUSTER_ID, list(nodes), 1, ClientConfig(attempts_per_backoff=1))
-        self._waiting: dict[Ticket, Later[Any]] = {}
+        self._waiting: dict[Ticket, Future[Any]] = {}
         self._known = list(nodes)
         self._timer_at = FOREVER
 
@@ -48,17 +48,17 @@ class MapClient:
         self._core.peer_lost(NodeId(node), self._heap.now)
         self._drive()
 
-    def _submit(self, subject: Subject) -> Later[Any]:
-        now, later = self._heap.now, Later[Any]()
+    def _submit(self, subject: Subject) -> Future[Any]:
+        now, future = self._heap.now, Future[Any]()
         if (present := [n for n, node in self._nodes.items() if not node.retired]) != self._known:
             self._known = present
             self._core.set_nodes(present)
         if isinstance(subject, Operation):
-            self._waiting[self._core.submit_write(subject, now, now + _TIMEOUT_NS)] = later
+            self._waiting[self._core.submit_write(subject, now, now + _TIMEOUT_NS)] = future
         else:
-            self._waiting[self._core.submit_read(subject, now, now + _TIMEOUT_NS)] = later
+            self._waiting[self._core.submit_read(subject, now, now + _TIMEOUT_NS)] = future
         self._heap.after(0, self._drive)
-        return later
+        return future
 
     def _drive(self) -> None:
         now = self._heap.now

@@ -20,7 +20,7 @@ from cluster.testing.sim.checks.exposure import Exposure
 from cluster.testing.sim.world.dlog import LogWorld
 from cluster.testing.sim.world.map import MapUsers
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import Later
+from node.dlog.loop import Future
 from node.raft.types import FOREVER
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
@@ -89,7 +89,7 @@ class SyncUsers(MapUsers):
 
     # ---- the users ------------------------------------------------------------------------
 
-    def _write(self, writer: LogWriter, stream: Stream) -> Later[Chunk]:
+    def _write(self, writer: LogWriter, stream: Stream) -> Future[Chunk]:
         first, sent_at = len(self.history.writes), self._loop.now
         done = super()._write(writer, stream)
         values = [write.record.value for write in self.history.writes[first:]]

@@ -22,7 +22,7 @@ from cluster.testing.check.history import Status
 from cluster.testing.check.recorder import HistoryRecorder
 from cluster.testing.sim.world.dlog import LogWorld
 from cluster.testing.sim.world.map import MapUsers
-from node.dlog.loop import Later
+from node.dlog.loop import Future
 from node.dlog.messages import Place
 from node.raft.types import FOREVER
 from wal.common.quantities import MS, SECOND
@@ -68,7 +68,7 @@ class TransactionUsers(MapUsers):
 
     async def _survives(self, work: Coroutine[Any, Any, object], stream: Stream) -> bool:
         """Run the work of a client that may die in the middle. Tell whether it has ended without an error."""
-        ended: Later[bool] = Later()
+        ended: Future[bool] = Future()
 
         async def run() -> None:
             with contextlib.suppress(ClientError):

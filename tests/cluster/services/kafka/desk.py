@@ -67,6 +67,7 @@ class Desk:
         self.keeps_order = True
         """Whether the refusal of an append arrives before the reply to the next `Locate`, as from a real node."""
         self._refusals_under_way, self._refusal_arrived = 0, Signal()
+        self.liveness = self.proposals = self
         self.sequencer = Sequencer(self, self.known, 1)
         self.roles_changed, self.watermarks = Signal(), {}
         self.backlogs = Backlogs(self.loop, Leaders(self, self), self, acks)

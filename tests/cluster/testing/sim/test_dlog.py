@@ -79,7 +79,7 @@ def test_unreleased_batches_are_limited_for_all_partitions_of_a_node(monkeypatch
     release, in_flight = Sequencer._release, set()
 
     def counted(sequencer):
-        windows = [x._window for x in sequencer._host.sequencers.values()]
+        windows = [x._window.flights for x in sequencer._host.sequencers.values()]
         in_flight.add(sum(map(len, windows)))
         assert sequencer._host.window_bytes == sum(x.head.size for each in windows for x in each)
         release(sequencer)
