@@ -30,7 +30,8 @@ class ReadBarrier:
     """The barrier of one node."""
 
     def __init__(self, loop: Loop, root: GroupRuntime) -> None:
-        self._loop, self._root = loop, root
+        self._loop = loop
+        self._root = root
         self._followed = -1
         self._turned = Signal()
 
@@ -46,13 +47,14 @@ class ReadBarrier:
 
     async def confirm(self) -> None:
         """Return when the node has read all that group 0 committed before this call."""
-        loop, root = self._loop, self._root
+        loop = self._loop
         while True:
-            await loop.until(lambda: root.core.leader, self._turned)
+            await loop.until(lambda: self._root.core.leader, self._turned)
             granted: Future[ReadGrant] = Future()
-            root.read_own(granted.set)
-            loop.request_turn()  # in which Raft sends it
-            if (grant := await granted).ok:
+            self._root.read_own(granted.set)
+            loop.request_turn()  # in which Raft sends the read
+            grant = await granted
+            if grant.ok:
                 break
             await loop.sleep(_RETRY_NS)
         await loop.until(lambda: self._followed >= grant.index, self._turned)

@@ -58,7 +58,7 @@ class Segments(msgspec.Struct, frozen=True):
 
 
 def retention_s(time_ms: int) -> int:
-    """Return `LogSpec.retain_s` for a value of Kafka's `retention.ms`."""
+    """Convert Kafka's `retention.ms` to `LogSpec.retain_s`, rounding up. A negative time means no limit."""
     return 0 if time_ms < 0 else max(1, -(-time_ms // 1000))
 
 
@@ -111,22 +111,23 @@ class LogSpec(_Topic, frozen=True):
 
         A dead node would use up one of the failures that the next seal tolerates.
         """
-        how, nodes = self.replication, self.candidates(members, sequencer)
-        if how.copysets == "partition":
+        replication = self.replication
+        nodes = self.candidates(members, sequencer)
+        if replication.copysets == "partition":
             order = sorted(rendezvous(partition, nodes), key=lambda node: node != sequencer)
             if regions:  # a dead node must not take the turn of its region
                 order = alternating(sorted(order, key=lambda node: node not in up), regions)
-            for each, assigned in zip(self.partitions, self.assigned, strict=False):
-                if each.id == partition:
-                    order = [x for x in dict.fromkeys((*assigned, *order)) if x in nodes]
-            size = how.n
+            for listed, assigned in zip(self.partitions, self.assigned, strict=False):
+                if listed.id == partition:
+                    order = _assigned_first(assigned, order)
+            size = replication.n
         else:
-            order, size = list(nodes), max(how.n, len(up & set(nodes)))
+            order = list(nodes)
+            size = max(replication.n, len(up & set(nodes)))
         order.sort(key=lambda node: node not in up)
         chosen = tuple(sorted(order[:size]))
-        return Placement(
-            how, chosen, regions=tuple(regions.get(x, "") for x in chosen) if regions else ()
-        )
+        chosen_regions = tuple(regions.get(node, "") for node in chosen) if regions else ()
+        return Placement(replication, chosen, regions=chosen_regions)
 
     def replicas(
         self, number: int, members: Nodes, first: int, *, regions: Regions = NO_REGIONS
@@ -139,24 +140,30 @@ class LogSpec(_Topic, frozen=True):
         ring = sorted(self.candidates(members, 0), key=lambda node: (node < first, node))
         if regions:
             ring = alternating(ring, regions)
-        return tuple(x for x in dict.fromkeys((*assigned, *ring)) if x in ring)[
-            : self.replication.n
-        ]
+        return tuple(_assigned_first(assigned, ring)[: self.replication.n])
 
     def promises(self, members: Nodes) -> Promises:
-        """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""
-        everyone, minority = set(members), (len(members) - 1) // 2
+        """Compute how many failures the log tolerates, by trying all sets of failed nodes.
+
+        A sequencer also needs a majority of the `members`, for Raft.
+        """
+        everyone = set(members)
+        minority = (len(members) - 1) // 2
         placement = self.placement(0, members, (self.nodes or members)[0], everyone)
 
         def tolerated(holds: Callable[[Set[int]], bool], at_most: int) -> int:
+            """Return the most nodes, up to `at_most`, that may fail in any combination while `holds` stays true."""
             for count in range(1, at_most + 1):
                 if not all(holds(everyone - set(down)) for down in combinations(members, count)):
                     return count - 1
             return at_most
 
         def can_continue(up: Set[int]) -> bool:
-            """Any of these nodes may become the sequencer."""
-            return all(len(up & set(self.candidates(members, x))) >= self.replication.w for x in up)
+            """Tell whether a write quorum remains, whichever of these nodes becomes the sequencer."""
+            return all(
+                len(up & set(self.candidates(members, sequencer))) >= self.replication.w
+                for sequencer in up
+            )
 
         durable = tolerated(placement.can_seal, len(members))
         return Promises(
@@ -166,6 +173,11 @@ class LogSpec(_Topic, frozen=True):
             reads=tolerated(placement.can_read, min(durable, minority)),
             seal=len(placement.nodes) - durable,
         )
+
+
+def _assigned_first(assigned: Nodes, order: list[int]) -> list[int]:
+    """Move the assigned nodes to the front of `order`. Ignore those that it does not have."""
+    return [node for node in dict.fromkeys((*assigned, *order)) if node in order]
 
 
 def without_default_retention(log: LogSpec) -> LogSpec:
@@ -191,7 +203,7 @@ class Catalog(msgspec.Struct, frozen=True):
     @property
     def partition_ids(self) -> set[int]:
         """The partitions of all logs, also of removed ones."""
-        return {*self.removed, *(each.id for log in self.logs for each in log.partitions)}
+        return {*self.removed, *(partition.id for log in self.logs for partition in log.partitions)}
 
     def encode(self) -> bytes:
         """Return the value for `CATALOG_KEY`."""

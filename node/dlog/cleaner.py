@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -33,8 +33,22 @@ KEYS_BYTES_MAX: Final = 64 * MIB
 """Memory of one pass. It compacts the newest keys that fit: about 500,000 short ones."""
 _KEY_BYTES: Final = 100
 _SLICE_BYTES: Final = 128 << 10
-"""After so many bytes, the node does its other work. A batch counts as 2 KiB more."""
+"""After this many bytes, the node does its other work."""
+_BATCH_COST_BYTES: Final = 2 << 10
+"""The fixed work for a batch counts as this many bytes."""
 _HEADS_PER_TURN: Final = 1_024
+
+
+class _SegmentStart(NamedTuple):
+    size: int
+    """The partition's total size before the segment."""
+    time_ms: int
+    """The time of its first batch."""
+
+
+class _SegmentEnd(NamedTuple):
+    offset: int
+    totals: Totals
 
 
 class _Progress(msgspec.Struct):
@@ -48,11 +62,11 @@ class _Progress(msgspec.Struct):
     """The batches below this offset have their segments."""
     totals: Totals = Totals()
     """At `walked`."""
-    active: tuple[int, int] | None = None
-    """The total size before the active segment, and the time of its first batch."""
-    closed: deque[tuple[int, Totals]] = msgspec.field(default_factory=deque)
+    active: _SegmentStart | None = None
+    closed: deque[_SegmentEnd] = msgspec.field(default_factory=deque)
     """The ends of the segments that are still too young."""
-    cleanable: tuple[int, Totals] = (0, Totals())
+    cleanable: _SegmentEnd = _SegmentEnd(0, Totals())
+    """The end of the newest segment that is old enough."""
     cleaned: int = 0
     left: int = 0
     """The total size up to which the last pass went, and the bytes that it has left."""
@@ -67,66 +81,100 @@ class Cleaner:
         self._wanted: dict[int, Future[bool]] = {}
 
     def compact(self, partition: int) -> Future[bool]:
-        """Ask for a pass up to the checkpoint, regardless of segments. False: a full disk or new settings prevent it."""
+        """Request a pass up to the checkpoint, regardless of segments.
+
+        The result is False if a full disk or new settings prevent it.
+        """
         return self._wanted.setdefault(partition, Future())
 
     async def run(self, storage: Storage) -> None:
-        """Compact and free space, for ever."""
+        """Forever compact the partitions that are due or requested, and free the space of deleted batches."""
         host = self._host
         while True:
             for partition, known in list(host.partitions.items()):
                 if known.log.compact and not storage.log.disk_full:
-                    if self._progress[partition].rules != known.log.segments:
-                        self._progress[partition] = _Progress(known.log.segments)
-                    await self._check(storage, known, self._progress[partition])
-            wanted, self._wanted = self._wanted, {}
-            for partition, done in wanted.items():
-                left = None
-                if (asked := host.partitions.get(partition)) and not storage.log.disk_full:
-                    left = await self._pass(
-                        storage, asked, asked.log, asked.state.checkpoint.offset
-                    )
-                done.set(left is not None and not storage.log.disk_full)
+                    await self._compact_if_due(storage, partition, known)
+            await self._compact_requested(storage)
             for partition in self._progress.keys() - host.partitions.keys():
                 del self._progress[partition]
             await storage.collect()
             await host.loop.sleep(host.liveness.pause_ns(SECOND // 4))
 
-    async def _check(self, storage: Storage, known: Known, progress: _Progress) -> None:
-        """Without segments, a partition is due when it has grown by half of what was left."""
-        host, log, checkpoint = self._host, known.log, known.state.checkpoint
-        if (rules := log.segments) is None:
-            if checkpoint.totals.size > progress.due:
-                left = await self._pass(storage, known, log, checkpoint.offset)
-                if left is not None:
-                    progress.due = checkpoint.totals.size + left // 2
-            return
+    async def _compact_requested(self, storage: Storage) -> None:
+        """Run the passes that `compact` has requested, and report whether each has succeeded."""
+        requested = self._wanted
+        self._wanted = {}
+        for partition, done in requested.items():
+            known = self._host.partitions.get(partition)
+            left = None
+            if known is not None and not storage.log.disk_full:
+                left = await self._run_pass(
+                    storage, known, known.log, known.state.checkpoint.offset
+                )
+            done.set(left is not None and not storage.log.disk_full)
+
+    async def _compact_if_due(self, storage: Storage, partition: int, known: Known) -> None:
+        """Apply the rule that the log's settings choose. New settings discard the progress so far."""
+        rules = known.log.segments
+        if self._progress[partition].rules != rules:
+            self._progress[partition] = _Progress(rules)
+        progress = self._progress[partition]
+        if rules is None:
+            await self._compact_if_grown(storage, known, progress)
+        else:
+            await self._compact_if_dirty(storage, known, progress, rules)
+
+    async def _compact_if_grown(self, storage: Storage, known: Known, progress: _Progress) -> None:
+        """Compact a partition without segments once it has grown by half of what the last pass left."""
+        checkpoint = known.state.checkpoint
+        if checkpoint.totals.size > progress.due:
+            left = await self._run_pass(storage, known, known.log, checkpoint.offset)
+            if left is not None:
+                progress.due = checkpoint.totals.size + left // 2
+
+    async def _compact_if_dirty(
+        self, storage: Storage, known: Known, progress: _Progress, rules: Segments
+    ) -> None:
+        """Compact the segments that are closed and old enough, if their share of new bytes exceeds the dirty ratio."""
+        host = self._host
+        log = known.log  # the pass checks that these settings still hold
+        checkpoint = known.state.checkpoint
         for count, head in enumerate(_heads(storage, known, progress.walked), 1):
-            _place(head, rules, progress)
+            _assign_segment(head, rules, progress)
             if count % _HEADS_PER_TURN == 0:
                 await host.loop.sleep(0)
-        while progress.closed and progress.closed[0][0] <= checkpoint.stable:
-            if rules.lag_ms and progress.closed[0][1].time_ms > host.wall_ms() - rules.lag_ms:
+        while progress.closed and progress.closed[0].offset <= checkpoint.stable:
+            if rules.lag_ms and progress.closed[0].totals.time_ms > host.wall_ms() - rules.lag_ms:
                 break
             progress.cleanable = progress.closed.popleft()
         end, totals = progress.cleanable
         dirty = totals.size - progress.cleaned
         if dirty > rules.dirty_ratio * (dirty + progress.left):
-            left = await self._pass(storage, known, log, end)
+            left = await self._run_pass(storage, known, log, end)
             if left is not None:
-                progress.cleaned, progress.left = totals.size, left
+                progress.cleaned = totals.size
+                progress.left = left
 
-    async def _pass(self, storage: Storage, known: Known, log: LogSpec, below: int) -> int | None:
-        """Compact if the settings in `log` are confirmed (`node.dlog.barrier`). Return the bytes left, or None."""
-        host, state, partition = self._host, known.state, known.partition.id
+    async def _run_pass(
+        self, storage: Storage, known: Known, log: LogSpec, below: int
+    ) -> int | None:
+        """Compact below an offset, and return the bytes left there.
+
+        Return None if the settings in `log` turn out to be stale (`node.dlog.barrier`).
+        """
+        host = self._host
+        state = known.state
+        partition = known.partition.id
         await self._confirm(storage)
         if host.partitions.get(partition) is not known or known.log != log or not log.compact:
             return None
         return await _compact(host, storage, partition, state, below)
 
     async def _confirm(self, storage: Storage) -> None:
-        """Keep freeing space meanwhile, because group 0 may be waiting for it."""
-        loop, confirmed, news = self._host.loop, Future[None](), Signal()
+        """Pass the read barrier. Keep freeing space meanwhile, because group 0 may be waiting for that space."""
+        loop = self._host.loop
+        confirmed = Future[None]()
+        news = Signal()
 
         async def confirm() -> None:
             await self._host.confirm()
@@ -143,33 +191,40 @@ def _heads(storage: Storage, known: Known, start: int) -> Iterator[Head]:
     state = known.state
     for epoch in state.epochs:
         end = epoch.limit(state.checkpoint.offset)
-        while start < end and (
-            heads := storage.describe(Describe(known.partition.id, epoch.number, start, end)).heads
-        ):
+        while start < end:
+            heads = storage.describe(Describe(known.partition.id, epoch.number, start, end)).heads
+            if not heads:
+                break
             yield from heads
             start = heads[-1].end
 
 
-def _place(head: Head, rules: Segments, progress: _Progress) -> None:
+def _assign_segment(head: Head, rules: Segments, progress: _Progress) -> None:
     """Add the next batch to the active segment, or begin a new one with it."""
     totals = head.totals
     if progress.active is None:
         progress.cleaned = totals.size - head.size
-        progress.active = progress.cleaned, totals.time_ms
+        progress.active = _SegmentStart(progress.cleaned, totals.time_ms)
     elif (
-        totals.size - progress.active[0] > rules.size
-        or totals.time_ms - progress.active[1] > rules.time_ms
+        totals.size - progress.active.size > rules.size
+        or totals.time_ms - progress.active.time_ms > rules.time_ms
     ):
-        progress.closed.append((progress.walked, progress.totals))
-        progress.active = progress.totals.size, totals.time_ms
-    progress.walked, progress.totals = head.end, totals
+        progress.closed.append(_SegmentEnd(progress.walked, progress.totals))
+        progress.active = _SegmentStart(progress.totals.size, totals.time_ms)
+    progress.walked = head.end
+    progress.totals = totals
 
 
 async def _compact(
     host: Host, storage: Storage, partition: int, state: PartitionState, below: int
 ) -> int:
-    """Make one pass, from an offset backwards. Return how many bytes are left there."""
-    keys, left, work = _Keys(), 0, 0
+    """Remove the superseded records below an offset, newest first. Return how many bytes are left there.
+
+    Of the batches above that offset, only the transaction markers are needed.
+    """
+    keys = _Keys()
+    left = 0
+    work = 0
     written: Future[None] | None = None
     for epoch in reversed(state.epochs):
         end = epoch.limit(state.checkpoint.offset)
@@ -189,10 +244,11 @@ async def _compact(
             if smaller is not batch:
                 written = storage.write(smaller)
             left += smaller.head.size
-            work += head.size + 2048
+            work += head.size + _BATCH_COST_BYTES
             if work >= _SLICE_BYTES:
                 await (written or host.loop.sleep(0))
-                written, work = None, 0
+                written = None
+                work = 0
     await (written or host.loop.sleep(0))
     return left
 
@@ -207,25 +263,25 @@ class _Keys:
         """The next marker of each producer."""
 
     def note(self, origin: Origin) -> None:
-        """Take the origin of the next older batch."""
+        """Remember a transaction marker. Call it for each batch, newest first."""
         if origin.marker:
             self._markers[origin.producer] = origin
 
     def without_older(self, batch: Batch) -> Batch:
-        """Return a batch without the records that have a successor."""
-        records, removed = unpack_records(batch.payload), False
+        """Return a batch without the records whose key has a newer record. Remember its other keys, if committed."""
+        records = unpack_records(batch.payload)
+        removed = False
         origin = batch.head.origin
-        end = self._markers.get(origin.producer, Origin())
-        counts = not origin.transaction or (end.transaction, end.marker) == (
-            origin.transaction,
-            "commit",
-        )
-        for at, record in reversed(list(enumerate(records))):
+        ending = self._markers.get(origin.producer, Origin())
+        has_commit_marker = ending.transaction == origin.transaction and ending.marker == "commit"
+        is_committed = not origin.transaction or has_commit_marker
+        for index, record in reversed(list(enumerate(records))):
             if record is None or record.key is None:
                 continue
             if record.key in self._seen:
-                records[at], removed = None, True
-            elif counts and self._room > 0:
+                records[index] = None
+                removed = True
+            elif is_committed and self._room > 0:
                 self._seen.add(record.key)
                 self._room -= len(record.key) + _KEY_BYTES
         if not removed:

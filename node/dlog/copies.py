@@ -43,7 +43,10 @@ class Gap(msgspec.Struct, frozen=True):
 
 
 def merge(answers: Mapping[int, Heads], start: int, end: int) -> list[Found | Gap]:
-    """Say what is where, from `start` on, as far as all answers reach."""
+    """Combine the nodes' heads into consecutive batches and gaps, from `start` to `end`.
+
+    If an answer was cut short, the result ends there too, because that node may have further batches.
+    """
     end = min([end, *(answer.heads[-1].end for answer in answers.values() if answer.more)])
     found: dict[int, Found] = {}
     for node, answer in answers.items():
@@ -71,39 +74,56 @@ async def survey(
         return merge(only(Heads, replies), span.start, span.end)
 
     def is_whole(replies: Replies) -> bool:
-        return all(isinstance(x, Found) and len(x.holders) >= copies for x in stretch(replies))
+        return all(
+            isinstance(part, Found) and len(part.holders) >= copies for part in stretch(replies)
+        )
 
     replies = await loop.ask_all(nodes, span, timeout, is_whole)
     return stretch(replies), set(only(Heads, replies))
 
 
 async def fetch(loop: Loop, wanted: Sequence[Found], timeout: int) -> list[Batch]:
-    """Return the first of some batches of one epoch. Return none if the first holder fails."""
-    offsets: dict[int, list[int]] = {}
-    size, first = 0, wanted[0].head
+    """Read a prefix of the wanted batches, each from its fastest holder. They must be from one epoch.
+
+    The prefix ends at `READ_BYTES`, or before the first batch that does not arrive. So it may be empty.
+    """
+    offsets_by_node: dict[int, list[int]] = {}
+    size = 0
     for found in islice(wanted, HEADS_MAX):
-        offsets.setdefault(found.holders[0], []).append(found.head.offset)
+        offsets_by_node.setdefault(found.holders[0], []).append(found.head.offset)
         size += found.head.size
         if size >= READ_BYTES:
             break
-    reads = {node: Read(first.partition, first.epoch, its) for node, its in offsets.items()}
-    got: dict[int, Batch] = {}
-    for asked in [
-        loop.ask(node, read, timeout, size // len(reads)) for node, read in reads.items()
-    ]:
-        reply = await asked
+    first = wanted[0].head
+    reply_bytes = size // len(offsets_by_node)
+    reads = [
+        loop.ask(node, Read(first.partition, first.epoch, offsets), timeout, reply_bytes)
+        for node, offsets in offsets_by_node.items()
+    ]
+    received: dict[int, Batch] = {}
+    for read in reads:
+        reply = await read
         if isinstance(reply, Batches):
-            rest = memoryview(reply.payload)
-            for head in reply.heads:
-                payload, rest = rest[: head.size], rest[head.size :]
-                if head.matches(payload):
-                    got[head.offset] = Batch(head, payload)
+            received |= _intact_batches(reply)
     batches = []
     for found in wanted:
-        batch = got.get(found.head.offset)
-        if batch is None or batch.head.totals != found.head.totals:  # another one, after a restore
+        batch = received.get(found.head.offset)
+        # After a restore, another batch may have the same epoch and offset. Its totals differ.
+        if batch is None or batch.head.totals != found.head.totals:
             break
         batches.append(batch)
+    return batches
+
+
+def _intact_batches(reply: Batches) -> dict[int, Batch]:
+    """Cut a reply into its batches, by offset. Leave out those with a wrong checksum."""
+    batches = {}
+    rest = memoryview(reply.payload)
+    for head in reply.heads:
+        payload = rest[: head.size]
+        rest = rest[head.size :]
+        if head.matches(payload):
+            batches[head.offset] = Batch(head, payload)
     return batches
 
 

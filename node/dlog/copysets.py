@@ -49,8 +49,10 @@ def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes
         return tuple(combinations(nodes, copies))
     found = set()
     for permutation in range(ceil(scatter / max(1, copies - 1))):
-        ring = 2 * rendezvous(permutation, nodes)
-        found |= {tuple(sorted(ring[at : at + copies])) for at in range(0, len(nodes), copies)}
+        ring = 2 * rendezvous(permutation, nodes)  # doubled, so that the last copyset wraps around
+        found |= {
+            tuple(sorted(ring[start : start + copies])) for start in range(0, len(nodes), copies)
+        }
     return tuple(sorted(found))
 
 
@@ -60,26 +62,34 @@ def region_counts(nodes: Iterable[int], regions: Regions) -> list[int]:
 
 
 def alternating(order: Sequence[int], regions: Regions) -> list[int]:
-    """Reorder nodes so that their regions take turns. Without regions, the order stays."""
+    """Reorder nodes: first one of each region, then a second of each, and so on. Without regions, the order stays."""
     names = [regions.get(node) for node in order]
-    turns = {node: names[:at].count(names[at]) for at, node in enumerate(order)}
-    return sorted(order, key=turns.__getitem__)
+    rank_in_region = {node: names[:index].count(names[index]) for index, node in enumerate(order)}
+    return sorted(order, key=rank_in_region.__getitem__)
 
 
 @lru_cache(256)
 def possible_across(
     rule: Rule, nodes: Nodes, copies: int, scatter: int, regions: tuple[str, ...]
 ) -> tuple[Nodes, ...]:
-    """As `possible`, for nodes with one region each. Sealing relies on it: never change the result."""
-    homes = dict(zip(nodes, regions, strict=True))
-    best = region_counts(alternating(nodes, homes)[:copies], homes)
+    """Return every copyset that a rule may choose, among those that are spread most evenly over the regions.
+
+    `regions` has the region of each of the `nodes`. Sealing relies on the result: never change it.
+    """
+    region_of = dict(zip(nodes, regions, strict=True))
+    best = region_counts(alternating(nodes, region_of)[:copies], region_of)
     if rule != "cidon":
-        return tuple(x for x in combinations(nodes, copies) if region_counts(x, homes) == best)
+        return tuple(
+            copyset
+            for copyset in combinations(nodes, copies)
+            if region_counts(copyset, region_of) == best
+        )
     found = set()
     for permutation in range(ceil(scatter / max(1, copies - 1))):
+        # Form copysets from the least used nodes, until every node is in one.
         uses = dict.fromkeys(rendezvous(permutation, nodes), 0)
         while not all(uses.values()):
-            copyset = alternating(sorted(uses, key=uses.__getitem__), homes)[:copies]
+            copyset = alternating(sorted(uses, key=uses.__getitem__), region_of)[:copies]
             found.add(tuple(sorted(copyset)))
             uses |= {node: uses[node] + 1 for node in copyset}
     return tuple(sorted(found))
@@ -116,6 +126,6 @@ def p_loss(nodes: int, copies: int, copysets: int, failed: int) -> float:
 
 
 def p_loss_exact(nodes: Sequence[int], copysets: Collection[Nodes], failed: int) -> float:
-    """Return the same chance for given copysets, by trying every choice of failed nodes."""
+    """Return the chance that `failed` random nodes include one of the copysets, by trying every choice."""
     choices = list(map(set, combinations(nodes, failed)))
     return sum(any(map(dead.issuperset, copysets)) for dead in choices) / len(choices)

@@ -29,7 +29,10 @@ class DlogDirectory:
         self, config: NodeConfig, filesystem: Filesystem, disk: LogStore, wake: Callable[[], None]
     ) -> None:
         """Open the log if there was one. Raises StartError, and what `Log.open` raises."""
-        self._config, self._filesystem, self._disk, self._wake = config, filesystem, disk, wake
+        self._config = config
+        self._filesystem = filesystem
+        self._disk = disk
+        self._wake = wake
         self.policy = config.wal
         """With which the log opens. That may be long after the start."""
         self._path = config.data_dir / DLOG_DIRECTORY
@@ -46,9 +49,10 @@ class DlogDirectory:
         return None if self._storage is None else self._storage.log
 
     def storage(self) -> Storage | None:
-        """See `DlogPorts.storage`."""
+        """Return the storage, and open it if necessary. None: the disk is too full. Raises StartError."""
         try:
-            self._storage = self._storage or self._open()
+            if self._storage is None:
+                self._storage = self._open()
         except OSError as error:
             if not is_no_space(error):
                 raise
@@ -57,9 +61,12 @@ class DlogDirectory:
         return self._storage
 
     def _open(self) -> Storage:
+        """Open or create the log. It must reach the end that the guard has noted."""
         config = self._config
         require_known_format(self._path, FORMAT)
-        guard = self._guard = self._guard or LogGuard(self._guarded)
+        if self._guard is None:
+            self._guard = LogGuard(self._guarded)
+        guard = self._guard
         options = OpenOptions(
             self.policy,
             clock=time.monotonic_ns,
@@ -81,6 +88,7 @@ class DlogDirectory:
                 raise self._lost(error) from None
 
     def _lost(self, error: LostLogError) -> StartError:
+        """Return the error that stops a node whose log is lost, with the remedy."""
         assert self._guard is not None
         return StartError(NodeExit.CORRUPT_LOG, f"{error}; {self._guard.remedy}")
 

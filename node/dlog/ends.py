@@ -19,8 +19,13 @@ _READY_NS: Final = SECOND // 2
 
 
 async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Locate) -> m.Place:
-    """See `Locate`. Every node waits, because it may become the sequencer meanwhile."""
-    known, offset = host.partitions.get(request.partition), request.offset
+    """Wait until the requested offset can be read, and return the partition's bounds and the offset's epoch.
+
+    The sequencer answers up to the released offset, and other nodes up to the checkpoint. Every node waits,
+    because it may become the sequencer meanwhile. Raises `RefusalError`.
+    """
+    known = host.partitions.get(request.partition)
+    offset = request.offset
     if known is None:
         raise RefusalError(Problem.NOT_SEQUENCER)
 
@@ -33,34 +38,39 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
         sequencer = sequencers.get(request.partition)
         if sequencer is not None and sequencer.knows_end:
             end = sequencer.stable if request.committed else sequencer.released
-            return offset is None or not end <= offset <= sequencer.released or known.state.ended
+            must_wait = offset is not None and end <= offset <= sequencer.released
+            return not must_wait or known.state.ended
         return is_in_checkpoint()
 
-    answers = await host.loop.until(has_answer, known.changed, request.wait_ms * MS)
-    state, sequencer = known.state, sequencers.get(request.partition)
+    is_answerable = await host.loop.until(has_answer, known.changed, request.wait_ms * MS)
+    state = known.state
+    sequencer = sequencers.get(request.partition)
     has_unsynced = sequencer is not None and not sequencer.syncs.has(sequencer.released)
-    if has_unsynced and answers and is_in_checkpoint() and not request.is_producer:
+    if has_unsynced and is_answerable and is_in_checkpoint() and not request.is_producer:
         sequencer = None  # a reader of older records need not wait for a sync
     if sequencer is not None and sequencer.knows_end:
-        released, node, oldest = sequencer.released, host.node, sequencer.oldest
+        released = sequencer.released
+        sequencer_node = host.node
+        oldest = sequencer.oldest
         if not request.is_producer:
             await sequencer.syncs.require(released)
-    elif answers:
-        released, node, oldest = (
-            state.checkpoint.offset,
-            0,
-            next(iter(state.checkpoint.open), None),
-        )
+    elif is_answerable:
+        released = state.checkpoint.offset
+        sequencer_node = 0
+        oldest = next(iter(state.checkpoint.open), None)
     elif sequencer is not None:
         raise RefusalError(Problem.NOT_READY, sequencer.problem)
     else:
         raise RefusalError(Problem.NOT_SEQUENCER)
     epoch = None if offset is None else state.epoch_at(offset)
-    return m.Place(state.start, released, epoch, host.members, state.ended, node, oldest)
+    return m.Place(state.start, released, epoch, host.members, state.ended, sequencer_node, oldest)
 
 
 async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Follow) -> m.Ends:
-    """See `Follow`. Raises `RefusalError`."""
+    """Wait until the partition's term, start or end differs from what the reader has seen, and return them.
+
+    Raises `RefusalError`.
+    """
     sequencer = sequencers.get(request.partition)
     if sequencer is None:
         raise RefusalError(Problem.NOT_SEQUENCER)

@@ -37,11 +37,11 @@ class Epoch(Value, frozen=True):
 
     @property
     def identity(self) -> tuple[int, int]:
-        """What no other epoch of the partition has, also in another future of a copy."""
+        """A value that is unique in the partition, even if a restore from a copy repeats the epoch's number."""
         return self.number, self.opened_ms
 
     def limit(self, released: int) -> int:
-        """Return up to where it can be read, if the partition can be read up to `released`."""
+        """Return the offset at which reading this epoch ends: its own end, or `released` while it is open."""
         return released if self.end is None else self.end
 
 
@@ -77,22 +77,29 @@ class PartitionState(Value, frozen=True):
 
     def epoch_at(self, offset: int) -> Epoch | None:
         """Return the first epoch that ends after an offset."""
-        return next((e for e in self.epochs if e.end is None or offset < e.end), None)
+        return next(
+            (epoch for epoch in self.epochs if epoch.end is None or offset < epoch.end), None
+        )
 
     def excluded_from(self, epoch: int) -> int | None:
-        """Return from which offset on the batches of an epoch are not in the log; None if that is open."""
+        """Return the offset from which an epoch's batches do not belong to the log; None if that is undecided."""
         if not self.epochs or epoch > self.epochs[-1].number:
             return None
-        return next((each.end for each in reversed(self.epochs) if each.number == epoch), 0)
+        for listed in reversed(self.epochs):
+            if listed.number == epoch:
+                return listed.end
+        return 0  # the epoch was forgotten, because it has no records left
 
     def next_version(self) -> PartitionState:
-        """Count the version up, and forget the epochs without records."""
+        """Return the state with the next version, without the older epochs that are empty or trimmed."""
         for earlier, later in pairwise(self.epochs):
             assert earlier.number < later.number, "each epoch has a higher term"
             assert earlier.end == later.start, (
                 "only the newest epoch is open, and offsets have no holes"
             )
-        kept = (e for e in self.epochs[:-1] if e.limit(0) > max(e.start, self.start))
+        kept = (
+            epoch for epoch in self.epochs[:-1] if epoch.limit(0) > max(epoch.start, self.start)
+        )
         return replace(self, version=self.version + 1, epochs=(*kept, *self.epochs[-1:]))
 
 

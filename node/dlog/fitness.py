@@ -24,19 +24,25 @@ class Fitness(NamedTuple):
 
 
 def cores_of(node: int, reaches: Mapping[int, Reach], membership: Membership) -> Iterator[set[int]]:
-    """Yield the largest connected majorities with a node. A link that nobody has probed counts as working.
+    """Yield the largest majorities that include `node`, and in which all nodes reach each other.
 
-    Each step leaves out one end of a broken link, so 15 nodes take at most 2^9 steps.
+    A link that nobody has probed counts as working. Each step leaves out one end of a broken link, so
+    15 nodes take at most 2^9 steps.
     """
-    waiting = [set(reaches[node].storing)]
-    while waiting:
-        nodes = waiting.pop()
+    candidates = [set(reaches[node].storing)]
+    while candidates:
+        nodes = candidates.pop()
         if node not in nodes or not is_quorum(membership, [*map(NodeId, nodes)]):
             continue
         links = permutations(sorted(nodes), 2)
         broken = next(
-            ((a, b) for a, b in links if a in reaches and b not in reaches[a].storing), ()
+            (
+                (sender, receiver)
+                for sender, receiver in links
+                if sender in reaches and receiver not in reaches[sender].storing
+            ),
+            (),
         )
-        waiting += [nodes - {end} for end in broken]
+        candidates += [nodes - {end} for end in broken]
         if not broken:
             yield nodes

@@ -28,32 +28,42 @@ class _Generation(msgspec.Struct):
 
 
 class GroupWatch:
-    """Remembers the last reading."""
+    """Caches the consumer groups between two status reports."""
 
     def __init__(self) -> None:
         self.groups: tuple[ConsumerGroupSnapshot, ...] = ()
         self.has_more = False
         """Whether there are more than `KEYS_MAX` keys."""
-        self._revision, self._read_at = -1, -SECOND
+        self._revision = -1
+        self._read_at = -SECOND
 
     def check(self, state: State, now: int) -> None:
-        """Read the groups again if they may have changed."""
+        """Read the consumer groups again if the state has changed, at most once a second. Omit empty groups."""
         if state.revision == self._revision or now < self._read_at + SECOND:
             return
-        self._revision, self._read_at = state.revision, now
+        self._revision = state.revision
+        self._read_at = now
         items = [item for _, item in islice(state.scan(GROUPS, _END), KEYS_MAX + 1)]
         self.has_more = len(items) > KEYS_MAX
         found = [
-            _group(unquote(name), own)
-            for name, own in groupby(items, lambda x: bytes(x.key).split(b"/")[3])
+            _group(unquote(name), group_items) for name, group_items in groupby(items, _name_in_key)
         ]
         if self.has_more:
             found[-1] = ConsumerGroupSnapshot(found[-1].name)  # only some of its keys were read
-        self.groups = tuple(x for x in found if x.members != 0 or x.offsets)
+        self.groups = tuple(group for group in found if group.members != 0 or group.offsets)
+
+
+def _name_in_key(item: Item) -> bytes:
+    """Return NAME from the key `/dlog/groups/NAME/…`."""
+    return bytes(item.key).removeprefix(GROUPS).partition(b"/")[0]
 
 
 def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
-    generation, number, members, offsets = _Generation(), 0, [], []
+    """Summarise one consumer group from its keys. Malformed keys are skipped."""
+    generation = _Generation()
+    number = 0
+    members = []
+    offsets = []
     for item in items:
         with contextlib.suppress(ValueError, TypeError, IndexError, OverflowError, RecursionError):
             # Any client can write these keys; `raftdeck dlog groups` reports that.
@@ -66,7 +76,8 @@ def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
                 case [b"offsets", partition]:
                     offset = msgspec.json.decode(item.value, type=list[Any])[0]
                     pair = int(partition), int(offset)
-                    if all(abs(x) < 1 << 63 for x in pair):
+                    # The status is sent as msgpack, whose integers have 64 bits.
+                    if all(abs(value) < 1 << 63 for value in pair):
                         offsets.append(pair)
     is_kafka = KAFKA.encode() in members
     count = len(generation.members if is_kafka else members)

@@ -26,8 +26,10 @@ class Handovers:
     """The appends of one node, by their Raft groups."""
 
     def __init__(self, loop: Loop) -> None:
-        self._loop, self._answered = loop, Signal()
-        self._appends, self._drains = Counter[GroupRuntime](), Counter[GroupRuntime]()
+        self._loop = loop
+        self._answered = Signal()
+        self._appends = Counter[GroupRuntime]()
+        self._drains = Counter[GroupRuntime]()
 
     async def append(
         self, group: GroupRuntime, sequencer: Sequencer | None, request: Append
@@ -37,7 +39,8 @@ class Handovers:
         if core.role not in (Role.LEADER, Role.CANDIDATE):
             raise RefusalError(Problem.NOT_SEQUENCER)
         # A redirect between two terms of this node would let later batches overtake this one.
-        if not sequencer or sequencer.term != core.term or core.hands_over or self._drains[group]:
+        is_term_ending = core.hands_over or self._drains[group]
+        if not sequencer or sequencer.term != core.term or is_term_ending:
             raise RefusalError(Problem.NOT_READY, "the term changes")
         self._count(group, 1)
         try:
@@ -50,6 +53,7 @@ class Handovers:
             self._count(group, -1)
 
     def _count(self, group: GroupRuntime, change: int) -> None:
+        """Adjust the group's count of batches in flight. Raft delays a transfer while there are any."""
         self._appends[group] += change
         group.core.note_busy(is_busy=self._appends[group] > 0)
         if group.core.hands_over:

@@ -56,17 +56,22 @@ class SparseCounter:
             raise ValueError(
                 f"variant must be one of {VARIANTS}, and block must be from 1 to {_WRITE_BYTES_MAX}"
             )
-        self._path, self._variant, self._block, self._limit = path, variant, block, limit
+        self._path = path
+        self._variant = variant
+        self._block = block
+        self._limit = limit
         self._failure = ""
         self._file = path.open("ab", buffering=0)
         try:
-            self.reserved = self._next = self._claim(at_least)
+            self.reserved = self._claim(at_least)
             """The durable size. All numbers that this object has given are below it."""
         except BaseException:
             self._file.close()
             raise
+        self._next = self.reserved
 
     def _claim(self, at_least: int) -> int:
+        """Lock the file, and return its size. Raises `IdError` if it is in use, or smaller than `at_least`."""
         try:
             mode = fcntl.LOCK_SH if self._variant == "ticket" else fcntl.LOCK_EX
             fcntl.flock(self._file, mode | fcntl.LOCK_NB)
@@ -98,7 +103,7 @@ class SparseCounter:
         return range(self._next - count, self._next)
 
     def raise_to(self, value: int) -> None:
-        """See `Mark`. Use the variant "hole" for it."""
+        """Make `reserved` at least `value`, durably. Use the variant "hole" for this. Raises `IdError`."""
         if value > self.reserved:
             self._grow(value - self.reserved)
 
@@ -112,11 +117,13 @@ class SparseCounter:
                 self._failure = error.strerror or str(error)
             else:
                 if end <= self._limit:
-                    self._next, self.reserved = end - count, end
+                    self._next = end - count
+                    self.reserved = end
                     return
         raise IdError(f"{self._path}: {self._failure or f'its limit of {self._limit} is reached'}")
 
     def _extend(self, count: int) -> int:
+        """Make the file `count` bytes longer, without a sync. Return the end of the new bytes."""
         if self._variant == "hole":
             return self._file.truncate(self.reserved + count)
         if count > _WRITE_BYTES_MAX:
@@ -171,21 +178,28 @@ class Snowflake:
         """No other generator may use `worker` now. The mark is written once in `window_ms`."""
         if not 0 <= worker < 1 << TWITTER.worker_bits or window_ms < 1:
             raise ValueError("the worker must be from 0 to 1023, and the window at least 1 ms")
-        self._worker, self._mark, self._wall_ms, self._window_ms = worker, mark, wall_ms, window_ms
-        self._time_ms, self._sequence = mark.reserved, 0
+        self._worker = worker
+        self._mark = mark
+        self._wall_ms = wall_ms
+        self._window_ms = window_ms
+        self._time_ms = mark.reserved
+        self._sequence = 0
 
     def take(self, count: int = 1) -> range:
         """Return 1 to 4,096 consecutive ids. A full millisecond borrows the next one. Raises `IdError`."""
         per_ms = 1 << TWITTER.sequence_bits
         if not 1 <= count <= per_ms:
             raise ValueError(f"count must be from 1 to {per_ms}")
-        time_ms = max(self._wall_ms() - EPOCH_MS, self._time_ms + (self._sequence + count > per_ms))
+        is_full = self._sequence + count > per_ms
+        earliest_ms = self._time_ms + 1 if is_full else self._time_ms
+        time_ms = max(self._wall_ms() - EPOCH_MS, earliest_ms)
         if time_ms >> 41:
             raise IdError("the clock is beyond the year 2095; correct the clock")
         if time_ms >= self._mark.reserved:
             self._mark.raise_to(time_ms + self._window_ms)
         if time_ms > self._time_ms:
-            self._time_ms, self._sequence = time_ms, 0
+            self._time_ms = time_ms
+            self._sequence = 0
         first = TWITTER.pack(time_ms, self._worker, self._sequence)
         self._sequence += count
         return range(first, first + count)

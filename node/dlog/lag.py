@@ -24,15 +24,19 @@ class RecordLag:
     def check(
         self, policy: Policy, storage: Storage, partitions: Mapping[int, Known], now: int
     ) -> None:
-        """Update the node's `OwnLags`, which any `policy` has."""
+        """Estimate how long the disk needs for the overdue batches, and report that to the node's `OwnLags`.
+
+        A batch is overdue if a checkpoint covers it, but this node has not written it yet. All groups share
+        their `OwnLags`, so `policy` may be that of any group.
+        """
         core = policy.core
         self.check_at = now + 2 * core.config.heartbeat_ns
-        overdue = sum(
-            head.size
-            for head in storage.awaited.values()
-            if (known := partitions.get(head.partition))
-            and head.end <= known.state.checkpoint.offset
-        )
-        done, limit_ns = storage.written_bytes, lag_limit_ns(core.timeouts.low)
-        lag_ns = self._meter.estimate(done, done + overdue, now, limit_ns)
+        overdue = 0
+        for head in storage.awaited.values():
+            known = partitions.get(head.partition)
+            if known is not None and head.end <= known.state.checkpoint.offset:
+                overdue += head.size
+        written = storage.written_bytes
+        limit_ns = lag_limit_ns(core.timeouts.low)
+        lag_ns = self._meter.estimate(written, written + overdue, now, limit_ns)
         policy.own_lags.note(_RECORDS, lag_ns, "disk", now, limit_ns)

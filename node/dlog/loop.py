@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
@@ -30,10 +30,11 @@ _POLL_AGAIN_NS: Final = 250 * MS
 
 
 def growing_timeouts(first: int = 250 * MS) -> Iterator[int]:
-    """Yield the timeout of each attempt. It grows, because a disk or a link may only be slow."""
+    """Yield the timeout of each attempt. It doubles up to 4 s, because a disk or a link may only be slow."""
+    timeout = first
     while True:
-        yield first
-        first = min(2 * first, 4 * SECOND)
+        yield timeout
+        timeout = min(2 * timeout, 4 * SECOND)
 
 
 def only[R: Reply](kind: type[R], replies: Replies) -> dict[int, R]:
@@ -52,15 +53,16 @@ class Future[T]:
         self._callbacks: list[Callable[[T], object]] = []
 
     def set(self, value: T) -> None:
-        """Give it its value. Only the first call counts."""
+        """Set the value, and run the callbacks. Only the first call counts."""
         if not self.done:
-            self.done, self.value = True, value
+            self.done = True
+            self.value = value
             for callback in self._callbacks:
                 callback(value)
             self._callbacks.clear()
 
     def then(self, callback: Callable[[T], object]) -> None:
-        """Call back as soon as it has its value."""
+        """Call `callback` with the value as soon as it is set."""
         if self.done:
             callback(self.value)
         else:
@@ -79,10 +81,21 @@ class Signal:
         self.waiting: dict[Future[None], Callable[[], object]] = {}
 
     def fire(self) -> None:
-        """Wake those whose condition holds."""
+        """Wake the waiting coroutines whose condition holds."""
         for future, condition in self.waiting.items():
             if condition():
                 future.set(None)
+
+
+class _Timer(NamedTuple):
+    """The timeout of a request or a sleep. Timers are ordered by `check_at`."""
+
+    check_at: int
+    number: int
+    timeout_at: int
+    """The original end of the timeout. `check_at` moves beyond it while the timeout is extended."""
+    bytes_ahead: int
+    """The bytes that were in flight when the request was sent."""
 
 
 class Loop:
@@ -107,8 +120,7 @@ class Loop:
         self._numbers = count(first_number)
         self.tasks: dict[Task, object] = {}
         self._ready: deque[Task] = deque()
-        self._timers: list[tuple[int, int, int, int]] = []
-        """When to look at a number, the number, when its timeout ends, and the bytes that were under way."""
+        self._timers: list[_Timer] = []
         self._pending: dict[int, tuple[int | None, Future[Any]]] = {}
         """By number: the node that was asked (None for a timer), and who waits."""
 
@@ -125,45 +137,66 @@ class Loop:
     def next_deadline(self) -> int:
         """When `run` has something to do."""
         timers = self._timers
-        while timers and timers[0][1] not in self._pending:
-            heappop(timers)
-        return self.now if self._ready else timers[0][0] if timers else FOREVER
+        while timers and timers[0].number not in self._pending:
+            heappop(timers)  # its request was answered
+        if self._ready:
+            return self.now
+        return timers[0].check_at if timers else FOREVER
 
     def run(self, now: int) -> None:
-        """Run all coroutines that can continue."""
+        """Expire the timers that are due, and run all coroutines that can continue."""
         self.now = now
-        while self._timers and self._timers[0][0] <= now:
-            _, number, end, ahead = heappop(self._timers)
-            if (due := self._pending.get(number)) is None:
-                continue
-            if due[0] is not None and (more_ns := self._extension_ns(due[0], end, ahead)):
-                heappush(self._timers, (now + more_ns, number, end, ahead))
-            else:
-                del self._pending[number]
-                due[1].set(None if due[0] is None else _SILENT)
+        while self._timers and self._timers[0].check_at <= now:
+            self._expire(heappop(self._timers))
         while self._ready:
             task = self._ready.popleft()
-            if task in self.tasks:
-                try:
-                    task.send(None).then(partial(self._resume, task))
-                except StopIteration:
-                    del self.tasks[task]
+            if task not in self.tasks:
+                continue  # it was cancelled
+            try:
+                awaited = task.send(None)
+            except StopIteration:
+                del self.tasks[task]
+            else:
+                awaited.then(partial(self._resume, task))
 
-    def _extension_ns(self, node: int, end: int, ahead: int) -> int:
-        """Return when to look again at a request whose timeout has ended; 0 to give up. The hardware may change."""
+    def _expire(self, timer: _Timer) -> None:
+        """End a sleep, or fail a request with `Problem.SILENT` unless its timeout can be extended."""
+        if timer.number not in self._pending:
+            return
+        node, future = self._pending[timer.number]
+        extension_ns = 0 if node is None else self._extension_ns(node, timer)
+        if extension_ns:
+            heappush(self._timers, timer._replace(check_at=self.now + extension_ns))
+        else:
+            del self._pending[timer.number]
+            future.set(None if node is None else _SILENT)
+
+    def _extension_ns(self, node: int, timer: _Timer) -> int:
+        """Return how much longer to wait for a request that has timed out; 0 to give up.
+
+        Slow emulated hardware extends the timeout, and so does a message that is still crossing a narrow
+        link. Each extension is short, because the hardware may change meanwhile.
+        """
+        end = timer.timeout_at
         if self.allowance_ns is not None:
-            end += self.allowance_ns(max(ahead, self._bytes_asked))
+            end += self.allowance_ns(max(timer.bytes_ahead, self._bytes_asked))
         if self.now < end:
             return min(end - self.now, _POLL_AGAIN_NS)
-        return _POLL_AGAIN_NS if self.now < end + LATE_NS and self._is_crossing(node) else 0
+        if self.now < end + LATE_NS and self._is_crossing(node):
+            return _POLL_AGAIN_NS
+        return 0
 
     def _resume(self, task: Task, _: object) -> None:
         self._ready.append(task)
 
     def receive(self, node: int, number: int, reply: Reply) -> None:
-        """Take a reply. It is dropped if nobody waits for it."""
-        if number in self._pending and self._pending[number][0] == node:
-            self._pending.pop(number)[1].set(reply)
+        """Pass a node's reply to the coroutine that waits for it. Drop it if none does."""
+        if number not in self._pending:
+            return
+        asked_node, future = self._pending[number]
+        if asked_node == node:
+            del self._pending[number]
+            future.set(reply)
 
     def lost(self, node: int) -> None:
         """Stop waiting for a node, because its connection has broken."""
@@ -177,8 +210,11 @@ class Loop:
         self._ready.append(task)
 
     def cancel(self, owner: object = None) -> None:
-        """End the coroutines of one owner, or all."""
-        for task in [task for task, its in self.tasks.items() if owner is None or its is owner]:
+        """End the coroutines that were spawned with this owner. Without an owner, end all."""
+        cancelled = [
+            task for task, task_owner in self.tasks.items() if owner is None or task_owner is owner
+        ]
+        for task in cancelled:
             del self.tasks[task]
             task.close()
 
@@ -190,7 +226,7 @@ class Loop:
         return self.allowance_ns(self._bytes_asked) if self.allowance_ns else 0
 
     def sleep(self, time: int) -> Future[None]:
-        """Wait. With 0, the driver does its other work first."""
+        """Return a future that is set after `time`. With 0, the driver does its other work first."""
         return self._expect(None, time)[1]
 
     def request_turn(self) -> None:
@@ -215,16 +251,20 @@ class Loop:
         return True
 
     def ask(self, node: int, request: Request, timeout: int, reply_bytes: int = 0) -> Future[Reply]:
-        """Send a request, once."""
+        """Send a request once, and return its future reply. After the timeout, that is `Problem.SILENT`.
+
+        The expected `reply_bytes`, or else the request's payload, extend the timeouts on emulated hardware.
+        """
         size = reply_bytes or len(getattr(request, "payload", None) or b"")
         self._bytes_asked += size
         number, future = self._expect(node, timeout)
         if size:
-            future.then(partial(self._answered, size))
+            future.then(partial(self._release_bytes, size))
         self._send(node, number, request)
         return future
 
-    def _answered(self, size: int, _: object) -> None:
+    def _release_bytes(self, size: int, _: object) -> None:
+        """Stop counting the bytes of a request that has ended."""
         self._bytes_asked -= size
 
     def ask_all(
@@ -240,12 +280,15 @@ class Loop:
 
         `late` gets the replies that were needed, but come after the timeout.
         """
-        asked, replies, result = sorted(set(nodes)), Replies(), Future[Replies]()
+        asked = sorted(set(nodes))
+        replies = Replies()
+        result = Future[Replies]()
         if size := len(getattr(request, "payload", None) or b""):
             self._bytes_asked += size
-            result.then(partial(self._answered, size))
+            result.then(partial(self._release_bytes, size))
 
         def take(node: int, number: int, reply: Reply) -> None:
+            """Collect one node's reply. After a timeout, keep listening on behalf of `late`."""
             if not result.done:
                 if reply is _SILENT and late is not None:
                     self._expect(node, LATE_NS, number)[1].then(partial(late, node))
@@ -262,7 +305,7 @@ class Loop:
         return result
 
     async def gather[T](self, tasks: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-        """Run coroutines at the same time. When all have ended, return their results or raise an error."""
+        """Run coroutines concurrently. When all have ended, return their results or raise the first error."""
         errors: list[Exception] = []
 
         async def run(task: Coroutine[Any, Any, T], future: Future[Any]) -> None:
@@ -283,10 +326,11 @@ class Loop:
     def _expect(
         self, node: int | None, timeout: int | None, number: int = 0
     ) -> tuple[int, Future[Any]]:
+        """Register a wait for a node's reply, or for the timeout alone. Return its number and its future."""
         number = number or next(self._numbers)
         future: Future[Any] = Future()
         self._pending[number] = node, future
         if timeout is not None:
             end = self.now + timeout
-            heappush(self._timers, (end, number, end, self._bytes_asked))
+            heappush(self._timers, _Timer(end, number, end, self._bytes_asked))
         return number, future

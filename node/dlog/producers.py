@@ -58,7 +58,7 @@ class Producers:
 
     def __init__(self, states: Iterable[ProducerState] = (), opened: Iterable[Open] = ()) -> None:
         self._states = {state.producer: state for state in states}
-        self.open = {each.producer: each for each in opened}
+        self.open = {transaction.producer: transaction for transaction in opened}
         """By producer, the oldest first."""
 
     def states(self) -> tuple[ProducerState, ...]:
@@ -102,34 +102,36 @@ class Producers:
             if known and known.transaction == origin.transaction:
                 raise RefusalError(Problem.FENCED, "its transaction has ended")
             if len(self.open) >= OPEN_MAX and origin.producer not in self.open:
-                why = (
+                reason = (
                     f"{OPEN_MAX} transactions are open; a consumer of the log ends the expired ones"
                 )
-                raise RefusalError(Problem.NOT_READY, why)
+                raise RefusalError(Problem.NOT_READY, reason)
         if known is None:
-            if origin.producer and (
-                (origin.sequence and not is_next) or self._may_have_forgotten(tried_from)
-            ):
+            lacks_earlier_batches = origin.sequence and not is_next
+            if origin.producer and (lacks_earlier_batches or self._may_have_forgotten(tried_from)):
                 raise RefusalError(Problem.UNKNOWN_PRODUCER)
             return
         if origin.epoch < known.epoch or self.is_past(origin):
             raise RefusalError(Problem.FENCED)
         last = known.batches[-1] if known.batches and known.epoch == origin.epoch else None
-        if origin.sequence != ((last.sequence + last.count) % SEQUENCES if last else 0):
+        expected = (last.sequence + last.count) % SEQUENCES if last else 0
+        if origin.sequence != expected:
             raise RefusalError(Problem.OUT_OF_ORDER)
 
     def _may_have_forgotten(self, offset: int | None) -> bool:
-        """Tell whether a producer may be forgotten that has written at an offset, or later."""
+        """Tell whether the table may have evicted a producer that has written at this offset or later."""
         if offset is None or len(self._states) < PRODUCERS_MAX:
             return False
         return offset < self._silent_longest().offset
 
     def _silent_longest(self) -> ProducerState:
-        return next(each for each in self._states.values() if each.producer not in self.open)
+        """Return the producer to forget next: the least recently active one without an open transaction."""
+        return next(state for state in self._states.values() if state.producer not in self.open)
 
     def add(self, head: Head) -> None:
         """Note the next batch of the log. A later transaction aborts an open one of its producer."""
-        origin, producer = head.origin, head.origin.producer
+        origin = head.origin
+        producer = head.origin.producer
         if not producer:
             return
         if origin.marker or not self.is_open(origin):

@@ -46,11 +46,13 @@ class Placement(_Spread, frozen=True):
     @property
     def copysets(self) -> tuple[Nodes, ...]:
         """Every copyset that a batch may have. They are smaller than N if the cluster has shrunk."""
-        how = self.replication
-        copies = min(how.n, len(self.nodes))
+        replication = self.replication
+        copies = min(replication.n, len(self.nodes))
         if self.regions:
-            return possible_across(how.copysets, self.nodes, copies, how.scatter, self.regions)
-        return possible(how.copysets, self.nodes, copies, how.scatter)
+            return possible_across(
+                replication.copysets, self.nodes, copies, replication.scatter, self.regions
+            )
+        return possible(replication.copysets, self.nodes, copies, replication.scatter)
 
     def has_moved(self, regions: Regions) -> bool:
         """Tell whether a node is now in another region than this placement assumes."""
@@ -58,11 +60,14 @@ class Placement(_Spread, frozen=True):
 
     def pick(self, partition: int, offset: int, up: Set[int]) -> Nodes | None:
         """Choose the copyset of a batch, among those that have a write quorum. None if none has."""
-        how, copysets = self.replication, self.copysets
-        block = offset // how.block if how.copysets == "sticky" else offset
+        replication = self.replication
+        copysets = self.copysets
+        block = offset // replication.block if replication.copysets == "sticky" else offset
         first = stable_hash(partition, block) % len(copysets) if len(copysets) > 1 else 0
-        in_turn = (copysets[at] for at in chain(range(first, len(copysets)), range(first)))
-        return next((each for each in in_turn if len(up & set(each)) >= how.w), None)
+        in_turn = (copysets[index] for index in chain(range(first, len(copysets)), range(first)))
+        return next(
+            (copyset for copyset in in_turn if len(up & set(copyset)) >= replication.w), None
+        )
 
     def can_write(self, up: Set[int]) -> bool:
         """Tell whether any copyset has a write quorum."""
@@ -73,11 +78,11 @@ class Placement(_Spread, frozen=True):
 
         Then they cannot acknowledge a record, and every acknowledged record has a copy in `up`.
         """
-        return all(len(set(each) - up) < self.replication.w for each in self.copysets)
+        return all(len(set(copyset) - up) < self.replication.w for copyset in self.copysets)
 
     def can_read(self, up: Set[int]) -> bool:
         """Tell whether every record can be read, once it has all its N copies."""
-        return all(len(up & set(each)) >= self.replication.r for each in self.copysets)
+        return all(len(up & set(copyset)) >= self.replication.r for copyset in self.copysets)
 
 
 class Promises(msgspec.Struct, frozen=True):
@@ -95,7 +100,7 @@ class Promises(msgspec.Struct, frozen=True):
     """A seal needs this many nodes, and any nodes of the node set will do."""
 
     def lines(self) -> list[str]:
-        """Say it in words."""
+        """Return the promises as lines of text."""
         return [
             f"disks that may die at once without losing an acknowledged record: {self.durable}",
             f"nodes that may be down: {self.writes} for writes, {self.failover} for a failover, {self.reads} for reads",

@@ -38,8 +38,12 @@ class Recovery:
         self._placement = epoch.placement
 
     async def seal(self) -> dict[int, Heads]:
-        """Do step 1, however long it takes. Return what each sealed node has."""
-        loop, nodes = self._host.loop, set(self._placement.nodes)
+        """Seal storage nodes until the others have no write quorum (step 1). Return the heads on each sealed node.
+
+        It retries without a time limit.
+        """
+        loop = self._host.loop
+        nodes = set(self._placement.nodes)
         sealed: dict[int, Heads] = {}
 
         def is_enough(replies: Replies) -> bool:
@@ -62,23 +66,27 @@ class Recovery:
             await loop.sleep(timeout // 16)
 
     def tail(self, sealed: Mapping[int, Heads]) -> list[Found]:
-        """Do step 2: return the batches that stay.
+        """Return the batches that stay in the epoch: those before the first gap (step 2).
 
         A gap that is known to be released is lost data. It does not end the epoch, and consumers report it.
         """
         assert self.accepts_loss or self._placement.can_seal(sealed.keys()), "the seal comes first"
         heads = [head for answer in sealed.values() for head in answer.heads]
         released = max((head.released for head in heads), default=0)
+        end = max((head.end for head in heads), default=0)
         kept = []
-        for each in copies.merge(sealed, self._seal.start, max((h.end for h in heads), default=0)):
-            if not isinstance(each, Gap):
-                kept.append(each)
-            elif each.start >= released and not self.accepts_loss:
+        for part in copies.merge(sealed, self._seal.start, end):
+            if not isinstance(part, Gap):
+                kept.append(part)
+            elif part.start >= released and not self.accepts_loss:
                 break
         return kept
 
     async def complete(self, tail: list[Found], timeout: int) -> bool:
-        """Do step 3. Return False if a node has failed meanwhile. Then recovery begins again."""
+        """Give each batch of the tail a write quorum of copies (step 3).
+
+        Return False if a node has failed meanwhile. Then recovery begins again.
+        """
         released = max((found.head.released for found in tail), default=0)
         quorum = min(self._placement.replication.w, len(self._host.members))
         weak = [found for found in tail if found.end > released and len(found.holders) < quorum]
@@ -91,8 +99,9 @@ class Recovery:
         return True
 
     async def _copy(self, batch: Batch, holders: set[int], quorum: int) -> None:
-        """Store a batch on its copyset. If that is not enough, use any node."""
-        host, head = self._host, batch.head
+        """Store a batch until `quorum` nodes hold it. Try its copyset first, and then any member."""
+        host = self._host
+        head = batch.head
         request = Store(head.partition, self._seal.term, head, batch.payload)
         nodes = set(head.copyset) & host.liveness.up()
         for timeout in growing_timeouts():

@@ -27,11 +27,14 @@ from wal.common.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 2 * SECOND
 _AGAIN_NS: Final = 5 * SECOND
-"""After this time, the node looks again for batches that nobody had."""
+"""After this time, the node searches again for batches that nobody had."""
 
 
 class _Walk(msgspec.Struct):
+    """The progress of the repair in one partition."""
+
     offset: int = 0
+    """Where the next step begins. It goes back when the gaps are retried."""
     reached: int = 0
     """The highest `offset` so far."""
     gaps: dict[int, Gap] = {}
@@ -52,7 +55,8 @@ class Repair:
         self.repaired = 0
         self.has_begun = False
         """Whether the members are confirmed. A node that replays old ones must not copy for them."""
-        self._host, self._storage = host, storage
+        self._host = host
+        self._storage = storage
         self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)
 
     def checked(self, known: Known) -> int:
@@ -69,7 +73,7 @@ class Repair:
         return sum(max(0, gap.end - max(gap.start, known.state.start)) for gap in gaps)
 
     def needs_former_members(self, known: Known) -> bool:
-        """Tell whether a node that has left may have records that this node has not yet looked for."""
+        """Tell whether a node that has left may have records that this node has not checked yet."""
         checked = self.checked(known)
         return any(
             (epoch.end is None or checked < epoch.end) and self._has_former_members(epoch)
@@ -78,7 +82,8 @@ class Repair:
 
     def may_lack_copies(self, known: Known) -> bool:
         """Tell whether a closed epoch is not checked, or the open one is from before a change of the members."""
-        state, epoch = known.state, known.state.open_epoch
+        state = known.state
+        epoch = known.state.open_epoch
         if self.checked(known) < (epoch.start if epoch else state.checkpoint.offset):
             return True
         if epoch is None:
@@ -96,8 +101,9 @@ class Repair:
         return not set(epoch.placement.nodes) <= set(self._host.members)
 
     async def run(self, news: Signal) -> None:
-        """Take one step in each partition in turn, for ever."""
-        loop, partitions = self._host.loop, self._host.partitions
+        """Repair all partitions forever, one step of each in turn. `news` ends a pause early."""
+        loop = self._host.loop
+        partitions = self._host.partitions
         await self._host.confirm()
         self.has_begun = True
         while True:
@@ -110,39 +116,56 @@ class Repair:
                 await loop.until(lambda: any(map(self._has_work, partitions.values())), news, pause)
 
     def _has_work(self, known: Known) -> bool:
+        """Tell whether a partition has unchecked records, or gaps that are due for a retry."""
         walk = self._walks[known.partition.id]
         is_due = bool(walk.gaps) and self._host.loop.now >= walk.again_at
         return is_due or walk.offset < known.state.checkpoint.offset
 
     async def _step(self, known: Known, walk: _Walk) -> None:
-        state, loop = known.state, self._host.loop
+        """Repair the next part of a partition, within one epoch. When the gaps are due, go back to the first."""
+        state = known.state
+        loop = self._host.loop
         if walk.gaps and loop.now >= walk.again_at:
             walk.offset = min(walk.gaps)
-            walk.silent, walk.silent_before = set(), self.silent(known)
-        start = end = max(walk.offset, state.start)
-        epoch, gaps = state.epoch_at(start), list[Gap]()
+            walk.silent_before = self.silent(known)
+            walk.silent = set()
+        start = max(walk.offset, state.start)
+        end = start
+        gaps: list[Gap] = []
+        epoch = state.epoch_at(start)
         if epoch is not None and start < state.checkpoint.offset:
             end = epoch.limit(state.checkpoint.offset)
             nodes = epoch.placement.nodes
             is_short = len(nodes) < epoch.placement.replication.n
-            is_ours = self._host.node in nodes or is_short or self._has_former_members(epoch)
+            may_need_copies = (
+                self._host.node in nodes or is_short or self._has_former_members(epoch)
+            )
             spare = self._spare_nodes(known, epoch) if self._host.regions else ()
-            if is_ours or self._host.node in spare:
+            if may_need_copies or self._host.node in spare:
                 span = Describe(known.partition.id, epoch.number, start, end)
                 end, gaps = await self._check(epoch, span, spare)
+                # A leaving node stops once these offsets count as checked. Without the sync,
+                # a power cut could then destroy the only remaining copies.
                 await self._storage.sync()
         assert end >= start, "a step never goes back"
-        kept = (gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end)
-        if gaps or walk.offset < walk.reached:
-            walk.again_at = loop.now + _AGAIN_NS
-        walk.gaps = {gap.start: gap for gap in (*kept, *gaps)}
-        walk.offset, walk.reached = end, max(walk.reached, end)
+        self._advance(walk, end, gaps)
+
+    def _advance(self, walk: _Walk, end: int, gaps: list[Gap]) -> None:
+        """Move a walk to `end`. The gaps that this step has found replace the earlier ones in its range."""
+        other_gaps = [gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end]
+        is_retry = walk.offset < walk.reached
+        if gaps or is_retry:
+            walk.again_at = self._host.loop.now + _AGAIN_NS
+        walk.gaps = {gap.start: gap for gap in (*other_gaps, *gaps)}
+        walk.offset = end
+        walk.reached = max(walk.reached, end)
         if end == walk.reached:
             walk.silent_before = set()
 
     def _spare_nodes(self, known: Known, epoch: Epoch) -> Nodes:
         """Return the nodes that may take additional copies; none if the epoch is in enough regions."""
-        host, placement = self._host, epoch.placement
+        host = self._host
+        placement = epoch.placement
         nodes = known.log.candidates(host.members, epoch.sequencer)
         wanted = min(placement.replication.n, len({host.regions[node] for node in nodes}))
         is_spread = len(set(placement.regions)) >= wanted and not placement.has_moved(host.regions)
@@ -151,43 +174,55 @@ class Repair:
     async def _check(
         self, epoch: Epoch, span: Describe, spare: Nodes = ()
     ) -> tuple[int, list[Gap]]:
-        """Repair the beginning of a span. Return up to where, and the gaps before that."""
+        """Copy the batches that this node lacks at the beginning of a span.
+
+        Return the offset that the repair has reached, and the gaps before it, which no answering node has.
+        """
         host = self._host
-        own = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
-        if not any(isinstance(each, Gap) for each in own):
-            return own[-1].end, []
+        local = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
+        if not any(isinstance(part, Gap) for part in local):
+            return local[-1].end, []
         nodes = {*host.members, *host.leaving, *epoch.placement.nodes}
         stretch, answered = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
         self._note_silent(self._walks[span.partition], stretch, nodes - answered)
 
-        def is_ours(each: Found) -> bool:
-            own = with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)
-            return host.node in (
-                own + in_further_regions(own, spare, host.regions) if spare else own
-            )
+        def belongs_here(found: Found) -> bool:
+            copyset_size = epoch.placement.replication.n
+            owners = with_substitutes(found.head.copyset, host.members, copyset_size)
+            if spare:
+                owners += in_further_regions(owners, spare, host.regions)
+            return host.node in owners
 
         wanted = [
-            each
-            for each in stretch
-            if isinstance(each, Found) and host.node not in each.holders and is_ours(each)
+            part
+            for part in stretch
+            if isinstance(part, Found) and host.node not in part.holders and belongs_here(part)
         ]
-        while wanted and (count := await self._copy(wanted)):
-            del wanted[:count]
+        while wanted:
+            copied = await self._copy(wanted)
+            if not copied:
+                break
+            del wanted[:copied]
         end = max(span.start, wanted[0].head.offset) if wanted else stretch[-1].end
-        return end, [each for each in stretch if isinstance(each, Gap) and each.start < end]
+        return end, [part for part in stretch if isinstance(part, Gap) and part.start < end]
 
     def _note_silent(self, walk: _Walk, stretch: Sequence[Found | Gap], silent: set[int]) -> None:
-        """Note who may have the records of the gaps. A member that stops after their loss does not."""
+        """Record the silent nodes that may have the records of the gaps.
+
+        Once all members have answered without a gap's records, the gap is lost. A member that goes silent
+        later cannot have them, so only other nodes count from then on.
+        """
         members = set(self._host.members)
-        for gap in (each for each in stretch if isinstance(each, Gap)):
+        for gap in (part for part in stretch if isinstance(part, Gap)):
             is_lost = any(start <= gap.start and gap.end <= end for start, end in walk.lost)
             if not is_lost and silent.isdisjoint(members):
                 walk.lost.add((gap.start, gap.end))
             walk.silent |= silent - members if is_lost else silent
 
     async def _copy(self, wanted: list[Found]) -> int:
-        """Copy the first of some batches. Return how many."""
-        loop, writes = self._host.loop, []
+        """Fetch and store a prefix of the wanted batches. Return its length, which is 0 after a failure."""
+        loop = self._host.loop
+        writes = []
         try:
             for batch in await copies.fetch(loop, wanted, _TIMEOUT_NS):
                 writes.append(self._storage.keep(batch))

@@ -18,8 +18,8 @@ from node.dlog.producers import Open, Producers, ProducerState
 from node.dlog.records import Totals
 from wal.common.quantities import SECOND
 
-_LOOKS: Final = 100
-"""A search asks other nodes. So there are at most so many in the time for which records are kept."""
+_SEARCHES_MAX: Final = 100
+"""A search asks other nodes. So there are at most this many in one retention period."""
 _PAUSE_S_MAX: Final = 300
 """Kafka's `log.retention.check.interval.ms`."""
 _GRACE_S_MAX: Final = 30
@@ -50,10 +50,13 @@ class Retention:
     """The retention of one partition in one term. `run` does the work."""
 
     def __init__(self, host: Host, known: Known, sequencer: Trimmable) -> None:
-        self._host, self._known, self._sequencer = host, known, sequencer
+        self._host = host
+        self._known = known
+        self._sequencer = sequencer
         self._expired = 0
         """The settings `_searched` allow a trim up to this offset."""
-        self._searched, self._searched_size = (0, 0, False), 0
+        self._searched = (0, 0, False)
+        self._searched_size = 0
         self._silent: set[int] = set()
 
     @property
@@ -67,12 +70,16 @@ class Retention:
         return self._searched == self._settings() and self._expired > self._sequencer.stable
 
     async def run(self) -> None:
-        """Take the three steps of `node.dlog.barrier`, for ever."""
-        host, known, sequencer = self._host, self._known, self._sequencer
+        """Trim forever: find the expired records, confirm the settings (`node.dlog.barrier`), trim, and pause."""
+        host = self._host
+        known = self._known
+        sequencer = self._sequencer
         while await host.loop.until(self._has_work, known.changed):
-            settings, size = self._settings(), sequencer.totals.size
+            settings = self._settings()
+            size = sequencer.totals.size
             self._expired = await self._find_expired(*settings)
-            self._searched, self._searched_size = settings, size
+            self._searched = settings
+            self._searched_size = size
             offset = await self._stable_at(min(self._expired, sequencer.stable))
             self._silent = set()
             if offset > known.state.start:
@@ -81,31 +88,39 @@ class Retention:
                     sequencer.trim(offset)
             await host.loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
             if not self.is_held:
-                pause = min(known.log.retain_s // _LOOKS, _PAUSE_S_MAX) * SECOND
+                pause = min(known.log.retain_s // _SEARCHES_MAX, _PAUSE_S_MAX) * SECOND
                 await host.loop.until(self._has_news, known.changed, pause)
 
     def _settings(self) -> tuple[int, int, bool]:
+        """Return the log's retention settings, in the order of the arguments of `_find_expired`."""
         log = self._known.log
         return log.retain_s, log.retain_bytes, log.is_dated
 
     def _has_work(self) -> bool:
+        """Tell whether any record could have expired."""
         log = self._known.log
         if log.retain_s:
             return self._known.state.start < self._sequencer.released
         return 0 < log.retain_bytes < self._sequencer.totals.size and self._has_news()
 
     def _has_news(self) -> bool:
-        """Tell whether more than time may have made records expire since the last search."""
+        """Tell whether the settings have changed since the last search, or the partition has grown beyond its limit."""
         size = self._sequencer.totals.size
         has_grown = size > self._searched_size and 0 < self._known.log.retain_bytes < size
         return has_grown or self._settings() != self._searched
 
     async def _find_expired(self, retain_s: int, retain_bytes: int, is_dated: bool) -> int:
-        sequencer, offset = self._sequencer, 0
+        """Return the offset below which records exceed the size limit or the time limit.
+
+        With `is_dated`, a record expires by its own time, but only after a grace period from its arrival.
+        """
+        sequencer = self._sequencer
+        offset = 0
         if 0 < retain_bytes < sequencer.totals.size:
             offset = await sequencer.search("size", sequencer.totals.size - retain_bytes + 1)
         if retain_s:
-            now_ms, grace_s = self._host.wall_ms(), min(retain_s // _LOOKS, _GRACE_S_MAX)
+            now_ms = self._host.wall_ms()
+            grace_s = min(retain_s // _SEARCHES_MAX, _GRACE_S_MAX)
             arrived_ms = now_ms - 1000 * (grace_s if is_dated else retain_s)
             end = await sequencer.search("appended_ms", max(0, arrived_ms))
             if is_dated:
@@ -114,26 +129,32 @@ class Retention:
         return offset
 
     async def _stable_at(self, end: int) -> int:
-        """Return what the last stable offset was when the partition ended at `end`."""
-        host, state = self._host, self._known.state
-        if not any(each.transaction for each in self._sequencer.producers()[0]):
+        """Return what the last stable offset was when the partition ended at `end`.
+
+        It replays the heads up to `end`. A trim to this offset never cuts a transaction whose marker stays.
+        """
+        host = self._host
+        state = self._known.state
+        if not any(producer.transaction for producer in self._sequencer.producers()[0]):
             return end
-        producers, offset, timeouts = Producers(), state.start, growing_timeouts(SECOND)
+        producers = Producers()
+        offset = state.start
+        timeouts = growing_timeouts(SECOND)
         while offset < end and (epoch := state.epoch_at(offset)):
             span = Describe(
                 self._known.partition.id, epoch.number, offset, min(end, epoch.limit(end))
             )
             nodes = set(host.members)
             stretch, answered = await copies.survey(host.loop, nodes, span, next(timeouts))
-            for each in stretch:
-                if isinstance(each, copies.Found):
-                    producers.add(each.head)
+            for part in stretch:
+                if isinstance(part, copies.Found):
+                    producers.add(part.head)
                 elif answered == nodes:
                     producers = Producers()  # the lost records may include markers
                 else:
                     self._silent = nodes - answered
                     await host.loop.sleep(SECOND)
                     break
-                offset = each.end
+                offset = part.end
             offset = max(offset, self._known.state.start)
-        return next((each.offset for each in producers.open.values()), offset)
+        return next((opened.offset for opened in producers.open.values()), offset)

@@ -255,7 +255,8 @@ class Sequencer:
     def problem(self) -> str:
         """Why the sequencer cannot accept records, for the status; empty if it can."""
         if self.phase == "active" and not self._problem:
-            placement, up = self._state.epochs[-1].placement, self._host.liveness.up()
+            placement = self._state.epochs[-1].placement
+            up = self._host.liveness.up()
             down = set(placement.nodes) - up
             if down and not placement.can_write(up) and not self._can_renew():
                 return f"{Problem.NO_QUORUM}: {names(down)} down"
@@ -308,7 +309,8 @@ class Sequencer:
             await self._commit()
             await self._loop.until(lambda: not self._find_blocker(), self._known.changed)
             await self._confirm()
-        self._blocker, self._problem = None, ""
+        self._blocker = None
+        self._problem = ""
         if self._should_end or self._state.ended:
             self._state = replace(self._state, ended=True)
             await self._commit()
@@ -324,7 +326,8 @@ class Sequencer:
 
     async def _close(self, epoch: Epoch) -> None:
         """Recover an epoch. Its closing record goes to Raft with the next commit."""
-        recovery = self._recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
+        recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
+        self._recovery = recovery
         tail: list[copies.Found] = []
         for timeout in growing_timeouts():
             self._enter("sealing")
@@ -386,18 +389,21 @@ class Sequencer:
 
     def _find_blocker(self) -> tuple[_Blocker, int] | None:
         """Return what prevents a new epoch, with the number for the blocker's text; None if nothing does."""
-        host, known = self._host, self._known
+        host = self._host
+        known = self._known
         parents = filter(None, map(host.partitions.get, known.partition.parents))
         if waiting := [parent.number for parent in parents if not parent.state.ended]:
             return _Blocker.PARENT, waiting[0]
-        nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
+        nodes = known.log.candidates(host.members, host.node)
+        needed = known.log.replication.w
         if len(nodes) < needed and not self._should_end:
             return _Blocker.NODES, needed
         return None
 
     async def _lead(self) -> None:
         """Open an epoch, and keep it until the settings or the members ask for another one."""
-        host, known = self._host, self._known
+        host = self._host
+        known = self._known
         assert self._state.open_epoch is None, "the last epoch is closed before the next one opens"
         assert self.next_offset == self.released, "an epoch begins where the last one has ended"
         settings = known.log.nodes, known.log.replication, host.members
@@ -510,7 +516,8 @@ class Sequencer:
         """
         if not self.is_ready:
             raise RefusalError(Problem.NOT_READY, self.problem)
-        origin, times = request.origin, _times_of(request)
+        origin = request.origin
+        times = _times_of(request)
         if origin.marker and (self.phase == "ended" or self._accepted.is_past(origin)):
             return Done(self.released)
         offset = self._accepted.duplicate(origin, len(times))
@@ -599,7 +606,8 @@ class Sequencer:
     async def _replicate(self, flight: _Flight, payload: Buffer) -> None:
         """Send a batch to its copyset until it has its write quorum. A node that misses it repairs that later."""
         request = Store(self._id, self.term, flight.head, payload)
-        needed, lacking = self._state.epochs[-1].placement.replication.w, set(flight.head.copyset)
+        needed = self._state.epochs[-1].placement.replication.w
+        lacking = set(flight.head.copyset)
         late: set[int] = set()
         for timeout in growing_timeouts():
             nodes = lacking & self._host.liveness.up()
@@ -607,7 +615,8 @@ class Sequencer:
                 self.note_missed()
             replies = await copies.store(self._loop, nodes, request, needed, timeout, late=late)
             stored = set(only(Done, replies)) | (late & lacking)
-            needed, lacking = needed - len(stored), lacking - stored
+            needed = needed - len(stored)
+            lacking = lacking - stored
             flight.is_buffered |= Buffered in map(type, replies.values())
             if needed <= 0:
                 break
@@ -666,7 +675,8 @@ class Sequencer:
 
     async def search(self, total: Total, limit: int) -> int:
         """Find the offset at which one of the `Totals` reaches `limit`. If nodes are down, the result may be too low."""
-        offset, released = self._state.start, self.released
+        offset = self._state.start
+        released = self.released
         if getattr(self.totals, total) < limit:
             return released
         for epoch in self._state.epochs:

@@ -54,6 +54,8 @@ _end: Final = attrgetter("head.end")
 
 
 class _Copy(msgspec.Struct, gc=False):
+    """A batch in this node's log. It is dead once it is deleted, or replaced by a later copy."""
+
     head: Head
     payload: BatchRef
     live: bool = True
@@ -84,7 +86,9 @@ class Storage:
         self.live_bytes = 0
         self.written_records = 0
         self.copysets: Counter[Nodes] = Counter()
-        self._disk, self._wake, self._reached = disk, wake, reached
+        self._disk = disk
+        self._wake = wake
+        self._reached = reached
         self._is_held = is_held
         self._copies: dict[int, dict[int, list[_Copy]]] = {}
         """By partition and epoch, in the order of the offsets."""
@@ -92,7 +96,8 @@ class Storage:
         """In the order of the log, with the dead ones that are not released yet."""
         self._live_in: Counter[int] = Counter()
         """Bytes by segment. They must move before it can be released."""
-        self._dead_bytes = self._check_at = 0
+        self._dead_bytes = 0
+        self._check_at = 0
         self._writing: dict[tuple[int, int, int], Future[None]] = {}
         self.awaited: dict[tuple[int, int, int], Head] = {}
         """The batches among them that a sequencer has sent."""
@@ -104,21 +109,23 @@ class Storage:
         self.log.on_complete = self._on_complete
         found = recovered.groups.get(_BATCHES)
         self._index = found.last_index if found else 0
-        self._written_index = self._synced_index = self._index
-        """The log's records are written up to the first, and durable up to the second."""
+        self._written_index = self._index
+        self._synced_index = self._index
+        """The log's records are written up to `_written_index`, and durable up to here."""
         self._flushed: Future[None] | None = None
         self._probed: Future[None] | None = None
         for payload, head in pairwise(found.batches if found else ()):
-            if not head.term:
+            if not head.term:  # term 0 marks a head, which follows its payload
                 self._add(_Copy(unpack_head(self.log.read(_BATCHES, head).body), payload))
 
     def _on_complete(self, handles: Sequence[AppendHandle]) -> None:
+        """Queue finished writes for the next turn. The log calls this on its own thread."""
         self._reached(self.log.durable)
         self._completed.extend(handles)
         self._wake()
 
     def turn(self, now: int) -> None:
-        """Take note of what became durable. Raises the error of the log, if it has failed."""
+        """Run the callbacks of finished writes, and poll the free space. Raises the log's error, if it has failed."""
         while self._completed:
             handle = self._completed.popleft()
             if handle.error is not None:
@@ -134,26 +141,29 @@ class Storage:
     # ---- writing --------------------------------------------------------------------------
 
     async def store(self, group: int, request: Store) -> Done:
-        """See `Store`. Raises `RefusalError`."""
+        """Write a sequencer's batch, unless a seal fences its term. Raises `RefusalError`.
+
+        The answer is `Buffered` if the batch may not be durable, because syncs are off.
+        """
         if request.term < self.seals.get(group, 0):
             raise RefusalError(Problem.SEALED)
         head = request.head
-        written = self._keep(Batch(head, request.payload), self._disk.free_bytes)
+        written = self._write_if_missing(Batch(head, request.payload), self._disk.free_bytes)
         if not written.done:
             self.awaited[head.partition, head.epoch, head.offset] = head
         await written
         if self._synced_index >= self._written_index:
             return Done()
-        if request.term == request.head.epoch:
+        if request.term == head.epoch:
             return Buffered()
-        await self.sync()
+        await self.sync()  # a later term is a recovery, whose copies must be durable
         return Done()
 
     async def sync(self, heads: Sequence[Head] | None = None) -> None:
-        """Make some written batches durable, or all of them. This costs nothing while syncs are on."""
+        """Make the written batches with these heads durable, or all batches. This costs nothing while syncs are on."""
         index = self._written_index
         if heads is not None and self._synced_index < index:
-            found = (self._find(x.partition, x.epoch, x.offset) for x in heads)
+            found = (self._find(head.partition, head.epoch, head.offset) for head in heads)
             index = max((copy.payload.base_index + 1 for copy in found if copy), default=0)
         while self._synced_index < index:
             if self._flushed is None:
@@ -162,22 +172,26 @@ class Storage:
             await self._flushed
 
     def _on_flushed(self, flushed: Future[None], _: AppendHandle) -> None:
-        self._synced_index, self._flushed = self._written_index, None
+        """Record that all written batches are durable, and wake the waiters of `sync`."""
+        self._synced_index = self._written_index
+        self._flushed = None
         flushed.set(None)
 
     def keep(self, batch: Batch) -> Future[None]:
         """Write a missing copy, but leave the space that `collect` needs. Raises `RefusalError`."""
-        return self._keep(batch, self._disk.free_bytes - self._disk.working.total)
+        return self._write_if_missing(batch, self._disk.free_bytes - self._disk.working.total)
 
-    def _keep(self, batch: Batch, free: int) -> Future[None]:
-        head, queued = batch.head, self.log.queued_bytes
-        name = head.partition, head.epoch, head.offset
-        if name in self._writing:
-            return self._writing[name]
-        if self._find(*name) is not None:
-            durable: Future[None] = Future()
-            durable.set(None)
-            return durable
+    def _write_if_missing(self, batch: Batch, free: int) -> Future[None]:
+        """Write a batch unless this node has it, or is writing it. Raises `RefusalError` without space or queue room."""
+        head = batch.head
+        queued = self.log.queued_bytes
+        key = head.partition, head.epoch, head.offset
+        if key in self._writing:
+            return self._writing[key]
+        if self._find(*key) is not None:
+            present: Future[None] = Future()
+            present.set(None)
+            return present
         if self.log.disk_full or head.size > free // 4:
             raise RefusalError(Problem.DISK_FULL)
         if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.share_bytes):
@@ -185,19 +199,27 @@ class Storage:
         return self.write(batch)
 
     def write(self, batch: Batch) -> Future[None]:
-        """Write a batch. Once it is written, it replaces an earlier copy."""
-        head, index = batch.head, self._index + 1
+        """Append a batch to the log, as a payload and a head. Once it is written, it replaces an earlier copy."""
+        head = batch.head
+        index = self._index + 1
         assert len(batch.payload) == head.size, "the receiver of a payload has checked it"
         self._index += 2
-        durable: Future[None] = Future()
-        self._writing[head.partition, head.epoch, head.offset] = durable
-        header = RecordHeader(Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc)
-        last = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
-        context = partial(self._written, head, index, durable)
-        self.log.append_as_one([SharedRecord(header.pack(), batch.payload), last], context)
-        return durable
+        written: Future[None] = Future()
+        self._writing[head.partition, head.epoch, head.offset] = written
+        payload_header = RecordHeader(
+            Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc
+        )
+        head_record = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
+        context = partial(self._on_written, head, index, written)
+        self.log.append_as_one(
+            [SharedRecord(payload_header.pack(), batch.payload), head_record], context
+        )
+        return written
 
-    def _written(self, head: Head, index: int, durable: Future[None], handle: AppendHandle) -> None:
+    def _on_written(
+        self, head: Head, index: int, written: Future[None], handle: AppendHandle
+    ) -> None:
+        """Make a batch that the log has written readable, and wake those who wait for it."""
         self._writing.pop((head.partition, head.epoch, head.offset), None)
         self.awaited.pop((head.partition, head.epoch, head.offset), None)
         self.written_bytes += head.size
@@ -207,30 +229,38 @@ class Storage:
             self._synced_index = self._written_index
         self._add(_Copy(head, BatchRef(head.epoch, index, 1, head.size, handle.positions[0])))
         self._prune(head.partition, head.epoch)
-        durable.set(None)
+        written.set(None)
 
     async def seal(self, group: int, request: Seal) -> Heads:
-        """See `Seal`. The log keeps its order, so all batches that came before the seal are in the answer."""
+        """Durably fence all earlier terms of a group, and return the heads of the epoch from `request.start` on.
+
+        The log keeps its order, so all batches that came before the seal are in the answer.
+        """
         if request.term > self.seals.get(group, 0):
             self.seals[group] = request.term
-            durable = self._sealing[group] = Future()
+            durable = Future[None]()
+            self._sealing[group] = durable
             self.log.append(
                 [hard_state_record(group, request.term, 0)], lambda _: durable.set(None)
             )
         if group in self._sealing:
             await self._sealing[group]
         assert self.seals.get(group, 0) >= request.term, "a seal is never lowered"
-        copies = self._of(request.partition, request.epoch)
+        copies = self._copies_of(request.partition, request.epoch)
         heads = [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
         await self.sync(heads)
         return Heads(heads)
 
     async def probe(self, group: int, size: int) -> Done:
-        """See `Probe`. It writes the seal of a group again. Raises `RefusalError`."""
+        """Prove that the disk works, by writing a group's seal again and syncing it. Raises `RefusalError`.
+
+        Concurrent probes share one write.
+        """
         if self.log.disk_full or self._disk.disk_full or size > self._disk.free_bytes // 4:
             raise RefusalError(Problem.DISK_FULL)
         if self._probed is None or self._probed.done:
-            probed = self._probed = Future()
+            probed = Future[None]()
+            self._probed = probed
             self.log.append([hard_state_record(group, self.seals.get(group, 0), 0)], lambda _: None)
             self.log.flush(lambda _: probed.set(None))
         await self._probed
@@ -243,16 +273,18 @@ class Storage:
         return {number for number, epochs in self._copies.items() if any(epochs.values())}
 
     def describe(self, span: Describe) -> Heads:
-        """See `Describe`."""
-        copies = self._of(span.partition, span.epoch)
-        first, last = (bisect_right(copies, at, key=_end) for at in (span.start, span.end))
-        some = copies[first : min(last, first + HEADS_MAX)]
+        """Return the heads of this node's batches in a span, up to `HEADS_MAX`."""
+        copies = self._copies_of(span.partition, span.epoch)
+        first = bisect_right(copies, span.start, key=_end)
+        last = bisect_right(copies, span.end, key=_end)
+        listed = copies[first : min(last, first + HEADS_MAX)]
         state = self._states.get(span.partition) or PartitionState()
-        return Heads([copy.head for copy in some], last > first + HEADS_MAX, state.start)
+        heads = [copy.head for copy in listed]
+        return Heads(heads, more=last > first + HEADS_MAX, trimmed_to=state.start)
 
     def search(self, span: Search) -> int:
-        """See `Search`."""
-        copies = self._of(span.partition, span.epoch)
+        """Return the end of the last local batch in a span whose total is below the limit; else the span's start."""
+        copies = self._copies_of(span.partition, span.epoch)
         last = bisect_right(copies, span.end, key=_end)
         below = bisect_left(
             copies, span.limit, hi=last, key=attrgetter(f"head.totals.{span.total}")
@@ -260,15 +292,19 @@ class Storage:
         return max(span.start, copies[below - 1].head.end if below else 0)
 
     def read(self, request: Read) -> Batches:
-        """See `Read`. Raises CorruptLogError."""
-        batches, size = [], 0
+        """Read the requested batches, up to the first missing one or `READ_BYTES`. Raises CorruptLogError."""
+        batches = []
+        size = 0
         for offset in request.offsets:
-            batch = size < READ_BYTES and self.batch(request.partition, request.epoch, offset)
-            if not batch:
+            batch = self.batch(request.partition, request.epoch, offset)
+            if batch is None:
                 break
             batches.append(batch)
             size += batch.head.size
-        return Batches([each.head for each in batches], b"".join(each.payload for each in batches))
+            if size >= READ_BYTES:
+                break
+        payload = b"".join(batch.payload for batch in batches)
+        return Batches([batch.head for batch in batches], payload)
 
     def batch(self, partition: int, epoch: int, offset: int) -> Batch | None:
         """Read the batch that begins at an offset, if it is here. Raises CorruptLogError."""
@@ -276,19 +312,26 @@ class Storage:
         return Batch(copy.head, self.log.read(_BATCHES, copy.payload).body) if copy else None
 
     def newest_first(self, partition: int, epoch: int, end: int) -> Iterator[Head]:
-        """Yield the heads before `end`. Batches may come and go meanwhile."""
-        while below := bisect_right(copies := self._of(partition, epoch), end, key=_end):
-            head = copies[below - 1].head
+        """Yield the heads before `end`, newest first. Each step searches again, so batches may change meanwhile."""
+        while True:
+            copies = self._copies_of(partition, epoch)
+            count_below = bisect_right(copies, end, key=_end)
+            if not count_below:
+                return
+            head = copies[count_below - 1].head
             yield head
             end = head.offset
 
-    def _of(self, partition: int, epoch: int) -> list[_Copy]:
+    def _copies_of(self, partition: int, epoch: int) -> list[_Copy]:
         return self._copies.get(partition, {}).get(epoch, [])
 
     def _find(self, partition: int, epoch: int, offset: int) -> _Copy | None:
-        copies = self._of(partition, epoch)
-        at = bisect_right(copies, offset, key=_end)
-        return copies[at] if at < len(copies) and copies[at].head.offset == offset else None
+        """Return the copy of the batch that begins at an offset, if this node has it."""
+        copies = self._copies_of(partition, epoch)
+        index = bisect_right(copies, offset, key=_end)
+        return (
+            copies[index] if index < len(copies) and copies[index].head.offset == offset else None
+        )
 
     # ---- forgetting -----------------------------------------------------------------------
 
@@ -299,9 +342,11 @@ class Storage:
             self._prune(partition, epoch)
 
     def _prune(self, partition: int, epoch: int) -> None:
+        """Delete the copies of an epoch that are trimmed, beyond the epoch's end, or in a removed log."""
         if partition not in self._states:
             return
-        state, copies = self._states[partition], self._of(partition, epoch)
+        state = self._states[partition]
+        copies = self._copies_of(partition, epoch)
         end = state.excluded_from(epoch) if state else 0
         if end is not None:
             self._drop(copies, slice(bisect_right(copies, end, key=_end), None))
@@ -311,25 +356,28 @@ class Storage:
             del self._copies[partition][epoch]
 
     def _add(self, copy: _Copy) -> None:
+        """Index a written copy. An earlier copy of the same batch becomes dead."""
         head = copy.head
         copies = self._copies.setdefault(head.partition, {}).setdefault(head.epoch, [])
-        at = bisect_right(copies, head.offset, key=_end)
-        if at < len(copies) and copies[at].head.offset == head.offset:
-            self._bury(copies[at])
-            copies[at] = copy
+        index = bisect_right(copies, head.offset, key=_end)
+        if index < len(copies) and copies[index].head.offset == head.offset:
+            self._mark_dead(copies[index])
+            copies[index] = copy
         else:
-            copies.insert(at, copy)
+            copies.insert(index, copy)
         self._on_disk.append(copy)
         self.live_bytes += copy.size
         self._live_in[copy.segment] += copy.size
         self.copysets[head.copyset] += head.count
 
     def _drop(self, copies: list[_Copy], which: slice) -> None:
+        """Delete a slice of an epoch's copies."""
         for copy in copies[which]:
-            self._bury(copy)
+            self._mark_dead(copy)
         del copies[which]
 
-    def _bury(self, copy: _Copy) -> None:
+    def _mark_dead(self, copy: _Copy) -> None:
+        """Count a copy's bytes as dead. They stay on disk until `collect` frees them."""
         assert copy.live, "a copy dies once"
         copy.live = False
         self.live_bytes -= copy.size
@@ -340,23 +388,32 @@ class Storage:
         self.copysets[copy.head.copyset] -= copy.head.count
 
     async def collect(self) -> None:
-        """Free the space of dead batches. If they take more than the live ones, move the oldest live ones."""
+        """Free the space of dead batches.
+
+        The log frees only its oldest segments. So while too many bytes are dead, this moves the oldest live
+        batches to the end of the log.
+        """
         while True:
             if self._dead_bytes and self._is_held():
                 waits = "cannot free deleted records until a backup or check has ended"
                 self._disk.working.problem = waits if self._disk.disk_full else ""
                 return
-            self._release()
+            self._release_dead_prefix()
             allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
             self._disk.working.problem = ""
-            if self._dead_bytes <= allowed or not (moved := self._move_oldest()):
+            if self._dead_bytes <= allowed:
+                return
+            moved = self._move_oldest()
+            if not moved:
                 return
             await moved[-1]
 
     def _move_oldest(self) -> list[Future[None]]:
         """Write some live batches of the oldest segment again, if there is space for all of them."""
-        log, oldest = self.log, self._on_disk[0].segment
-        needed, prepared = self._live_in[oldest], log.prepared_bytes - log.reserve_bytes // 4
+        log = self.log
+        oldest = self._on_disk[0].segment
+        needed = self._live_in[oldest]
+        prepared = log.prepared_bytes - log.reserve_bytes // 4
         free = self._disk.free_bytes + prepared - log.queued_bytes
         if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
             self._disk.working.problem = (
@@ -374,7 +431,8 @@ class Storage:
                 moved.append(self.write(Batch(copy.head, log.read(_BATCHES, copy.payload).body)))
         return moved
 
-    def _release(self) -> None:
+    def _release_dead_prefix(self) -> None:
+        """Let the log free the dead copies that come before the oldest live one."""
         last = None
         while self._on_disk and not self._on_disk[0].live:
             last = self._on_disk.popleft()

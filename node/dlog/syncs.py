@@ -35,9 +35,11 @@ class Syncs:
     def __init__(self, host: Host, partition: int) -> None:
         self.problem = ""
         """Why a sync does not end."""
-        self._host, self._id = host, partition
-        self._start = self._end = 0
-        """The released offsets in this range may lack W durable copies."""
+        self._host = host
+        self._id = partition
+        self._start = 0
+        self._end = 0
+        """The released offsets from `_start` to here may lack W durable copies."""
         self._wanted = 0
         self._is_over = False
         self._changed = Signal()
@@ -62,7 +64,7 @@ class Syncs:
         self._changed.fire()
 
     async def reach(self, offset: int, timeout: int | None = None) -> bool:
-        """Wait until `has` holds. Return False after the timeout, or if the term ends."""
+        """Sync the released records below an offset. Return False after the timeout, or if the term ends."""
         if not self.has(offset):
             self.request(offset)
             await self._host.loop.until(
@@ -71,7 +73,7 @@ class Syncs:
         return self.has(offset)
 
     async def require(self, offset: int, problem: Problem = Problem.NOT_READY) -> None:
-        """As `reach`, for the request of a client. Raises `RefusalError`."""
+        """Sync the released records below an offset, for a client. Raises `RefusalError` if that takes too long."""
         if not await self.reach(offset, WAIT_NS + self._host.loop.slack_ns):
             raise RefusalError(problem, self.problem or "its newest records are not synced yet")
 
@@ -81,17 +83,18 @@ class Syncs:
         self._changed.fire()
 
     async def run(self, epoch: Epoch, renew: Callable[[], None]) -> None:
-        """Sync what is wanted, for ever. If copies are gone, `renew` the epoch: its recovery handles that."""
+        """Sync the requested records forever. If copies are gone, `renew` the epoch: its recovery handles that."""
         loop = self._host.loop
         while await loop.until(lambda: not self.has(self._wanted), self._changed):
             for attempt, timeout in enumerate(growing_timeouts()):
-                start, up = self._start, self._host.liveness.up()
+                start = self._start
+                up = self._host.liveness.up()
                 silent = await self._sync(epoch, timeout)
                 if self._start > start:
                     break
                 if attempt:  # at first, a copy may still be on its way
-                    why = f"no sync on {names(silent)}" if silent else "they were lost"
-                    self.problem = f"offset {start} lacks durable copies ({why})"
+                    reason = f"no sync on {names(silent)}" if silent else "they were lost"
+                    self.problem = f"offset {start} lacks durable copies ({reason})"
                     if silent.isdisjoint(up):
                         renew()
                 await loop.sleep(timeout // 16)
@@ -99,14 +102,15 @@ class Syncs:
             self._changed.fire()
 
     async def _sync(self, epoch: Epoch, timeout: int) -> set[int]:
-        """Move the durable end as far as one answer of the nodes allows. Return the silent ones."""
-        nodes, needed = set(epoch.placement.nodes), epoch.placement.replication.w
+        """Ask the nodes to sync, and advance past the batches that W of them confirm. Return the silent nodes."""
+        nodes = set(epoch.placement.nodes)
+        needed = epoch.placement.replication.w
         span = Sync(self._id, epoch.number, self._start, self._end)
         stretch, answered = await copies.survey(
             self._host.loop, nodes & self._host.liveness.up(), span, timeout, needed
         )
-        for each in stretch:
-            if isinstance(each, copies.Gap) or len(each.holders) < needed:
+        for part in stretch:
+            if isinstance(part, copies.Gap) or len(part.holders) < needed:
                 break
-            self._start = each.end
+            self._start = part.end
         return nodes - answered

@@ -68,7 +68,8 @@ class Watchdog:
 
     async def reach(self, request: Canvass) -> Reach:
         """Answer a `Canvass`: find out which storage nodes and groups this node could use as a sequencer."""
-        loop, began = self._loop, self._loop.now
+        loop = self._loop
+        began = self._loop.now
         if self._confirming is None or self._confirming.done:
             self._confirming = Future()
             loop.spawn(self._confirm(self._confirming))
@@ -175,7 +176,8 @@ class Watchdog:
 
         The term covers all partitions of the group. So it stays if a working partition could not reopen.
         """
-        host, storing = self._host, set(own.storing)
+        host = self._host
+        storing = set(own.storing)
         if not (own.has_catalog and host.node in storing):
             return False
         renewed = None
@@ -227,7 +229,8 @@ class Watchdog:
 
     def _fitness(self, group: GroupRuntime, node: int, reaches: Mapping[int, Reach]) -> Fitness:
         """Rate a node as the leader of a group, by the results of a canvass."""
-        reach, partitions = reaches[node], self._partitions(group)
+        reach = reaches[node]
+        partitions = self._partitions(group)
 
         def served(storing: set[int]) -> int:
             return sum(
@@ -258,12 +261,14 @@ class Watchdog:
 
     def _placement(self, known: Known, node: int, storing: set[int]) -> Placement:
         """Return the placement that `node` would choose for the partition's next epoch."""
-        host, partition = self._host, known.partition.id
+        host = self._host
+        partition = known.partition.id
         return known.log.placement(partition, host.members, node, storing, regions=host.regions)
 
     def _still_works(self, known: Known, storing: set[int]) -> bool:
         """Tell whether this node's sequencer makes progress, and `storing` includes a write quorum for it."""
-        sequencer, epoch = self._sequencers.get(known.partition.id), known.state.open_epoch
+        sequencer = self._sequencers.get(known.partition.id)
+        epoch = known.state.open_epoch
         if sequencer is None or epoch is None or not sequencer.is_ready:
             return False
         # A busy partition always waits for some batch. It is stuck only if that batch stays the same.

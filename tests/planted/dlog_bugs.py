@@ -43,7 +43,7 @@ BUGS: dict[str, Edit] = {
     "a duplicate is answered before its quorum": (Sequencer.append, "if flight is None", "if True"),
     "a timeout counts as a refusal": (writer._Pipeline._send, " and reply.problem.is_definite", ""),
     "compaction keeps the oldest record": (cleaner._Keys.without_older, "reversed(", "("),
-    "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)", "each.head.copyset"),
+    "nobody takes over from a removed node": (Repair._check, "with_substitutes(found.head.copyset, host.members, copyset_size)", "found.head.copyset"),
 }  # fmt: skip
 TRANSACTION_BUGS: dict[str, Edit] = {
     "a consumer gets aborted records": (reader._Ahead.extend, "self._skipped |= offsets", "pass"),
@@ -55,7 +55,7 @@ TRANSACTION_BUGS: dict[str, Edit] = {
     "an expired transaction commits": (Transactions._time_out, "fenced, \"abort\"", "state, \"commit\""),
     "a checkpoint forgets open transactions": (Sequencer.producers, "tuple(self._producers.open.values())", "()"),
     "a partition ends with an open transaction": (vars(Sequencer)["_should_end"].fget, "self._accepted.open or self._producers.open", "False"),
-    "compaction counts aborted records": (cleaner._Keys.without_older, "counts and ", ""),
+    "compaction counts aborted records": (cleaner._Keys.without_older, "is_committed and ", ""),
     "a read ignores locks": (Transaction.get, "row.lock is not None", "False"),
     "the last committer wins": (Transaction._prewrite, "row.newest >= self._start", "False"),
     "a lock is rolled back although its primary has committed": (Transaction._resolve, "key, other, primary.commit_of(other)", "key, other, None"),
@@ -66,7 +66,7 @@ TRANSACTION_BUGS: dict[str, Edit] = {
 }  # fmt: skip
 SETTINGS_BUGS: dict[str, Edit] = {
     "retention trusts an old catalog": (Retention.run, "await host.confirm()", "pass"),
-    "compaction trusts an old catalog": (cleaner.Cleaner._pass, "await self._confirm(storage)", "pass"),
+    "compaction trusts an old catalog": (cleaner.Cleaner._run_pass, "await self._confirm(storage)", "pass"),
     "a new epoch trusts an old catalog": (Sequencer._confirm, "await self._host.confirm()", "pass"),
     "a node keeps the partitions of an old catalog": (PartitionTable.apply_catalog, "keys() - listed", "keys() & removed"),
     "a short copyset never grows": (Repair._step, "or is_short ", ""),
