@@ -127,8 +127,8 @@ class Admin(Closing):
     def members(self) -> list[int]:
         """Return the nodes that can store records: all but the permanent learners."""
         run_dir = self.endpoints.run_dir
-        nodes = run_dir and set(nodes_of(run_dir)) - learners_of(run_dir)
-        return sorted(nodes or self.endpoints.nodes)
+        voters = set(nodes_of(run_dir)) - learners_of(run_dir) if run_dir else None
+        return sorted(voters or self.endpoints.nodes)
 
     # ---- the catalog ----------------------------------------------------------------------
 
@@ -159,7 +159,7 @@ class Admin(Closing):
         changes.check(log, self.members())
 
         def add(catalog: Catalog) -> Catalog:
-            if any(each.name == log.name for each in catalog.logs):
+            if any(other.name == log.name for other in catalog.logs):
                 raise changes.LogExistsError(f"the log {log.name} already exists")
             return changes.with_log(catalog, log)
 
@@ -209,9 +209,13 @@ class Admin(Closing):
 
     def _await_successors(self, log: LogSpec, count: int) -> None:
         """Wait for the last partitions. They open when their parents have no open transaction."""
-        parents = [n for n, x in enumerate(log.partitions) if x.id in log.partitions[-1].parents]
+        parents = [
+            number
+            for number, partition in enumerate(log.partitions)
+            if partition.id in log.partitions[-1].parents
+        ]
         deadline = self.deadline()
-        while any(x.oldest for x in self.settled(log, parents).values()):
+        while any(place.oldest for place in self.settled(log, parents).values()):
             if monotonic_ns() > deadline:
                 raise IndefiniteError(
                     "the new partitions open when no transaction is open in the old ones"
@@ -235,7 +239,10 @@ class Admin(Closing):
         self.session.run(router.loop.gather, stops)
 
     async def _stop_sequencers(self, removed: LogSpec, node: int) -> None:
-        """Keep a node that lags in group 0 from acknowledging records that are meant for a new log of this name."""
+        """Wait until a node knows that a log is removed. If it lags for too long, end its epochs of that log.
+
+        Otherwise it could acknowledge records that are meant for a new log of the same name.
+        """
         loop = self.session.router.loop
         deadline = loop.now + _REMOVAL_NS
         while loop.now < deadline:
@@ -245,15 +252,15 @@ class Admin(Closing):
             await loop.sleep(5 * MS)
 
         async def stop(partition: int) -> None:
-            """The next sequencer confirms the catalog before it opens an epoch."""
-            if isinstance(
-                report := await loop.ask(node, Inspect(partition), _REMOVAL_NS), PartitionReport
-            ):
+            """End the node's epoch. The next sequencer confirms the catalog, and so learns of the removal."""
+            report = await loop.ask(node, Inspect(partition), _REMOVAL_NS)
+            if isinstance(report, PartitionReport):
                 await loop.ask(node, EndEpoch(partition, report.now.term), _REMOVAL_NS)
 
         await loop.gather(stop(partition.id) for partition in removed.partitions)
 
     def _catalog(self, *, if_damaged: Catalog | None = None) -> tuple[bytes | None, Catalog]:
+        """Read the catalog, and return its stored value too. Raises `LogError` if it is damaged, unless `if_damaged`."""
         item = self.map.get(CATALOG_KEY).item
         value = item.value if item else None
         try:
@@ -269,6 +276,7 @@ class Admin(Closing):
     def _change(
         self, change: Callable[[Catalog], Catalog], *, if_damaged: Catalog | None = None
     ) -> Catalog:
+        """Apply a change to the catalog by compare-and-set, with retries. Return the new catalog."""
         while True:
             value, catalog = self._catalog(if_damaged=if_damaged)
             catalog = change(catalog)
@@ -285,6 +293,7 @@ class Admin(Closing):
         return self.session.run(self._finds_unlisted)
 
     async def _finds_unlisted(self) -> bool:
+        """Ask all nodes whether they store partitions that the catalog does not list."""
         router = self.session.router
         replies = await router.loop.ask_all(router.nodes(), CountUnlisted(0), _COUNT_NS)
         return any(done.offset for done in only(Done, replies).values())
@@ -309,7 +318,8 @@ class Admin(Closing):
         check_function("change", change)
 
         def changed(catalog: Catalog) -> Catalog:
-            new = change(old := changes.find(catalog, name))
+            old = changes.find(catalog, name)
+            new = change(old)
             if self._guard:
                 self._guard.check_change(old, new)
             return changes.with_log(catalog, new)
@@ -343,7 +353,9 @@ class Admin(Closing):
     ) -> dict[int, int]:
         """Return offsets before which all records are older than a Unix time. Batches count as a whole."""
         check_part("time_ms", time_ms, SupportsIndex, "an integer")
-        found = self._ask(self.log(name), partitions, lambda x: FindTime(x, time_ms), Done)
+        found = self._ask(
+            self.log(name), partitions, lambda partition_id: FindTime(partition_id, time_ms), Done
+        )
         return {number: done.offset for number, done in found.items()}
 
     def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
@@ -355,9 +367,12 @@ class Admin(Closing):
             self._guard.check_trim(spec)
 
         def ask() -> int:
-            return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset
+            return self._ask(
+                spec, [partition], lambda partition_id: Trim(partition_id, offset), Done
+            )[partition].offset
 
-        if (start := ask()) >= offset:
+        start = ask()
+        if start >= offset:
             return start
         self.settled(spec, [partition])  # the transaction may have expired
         return ask()
@@ -374,7 +389,8 @@ class Admin(Closing):
             )
         places = self.settled(log, partitions)
         reports = self._ask(log, places, Inspect, PartitionReport)
-        loop, deadline = self.session.router.loop, self.deadline()
+        loop = self.session.router.loop
+        deadline = self.deadline()
 
         async def compact(number: int, node: int) -> None:
             request = Compact(log.partitions[number].id, places[number].released)
@@ -392,7 +408,7 @@ class Admin(Closing):
             for node in epoch.placement.nodes
             if node in report.members
         }
-        self.session.run(loop.gather, (compact(*each) for each in sorted(replicas)))
+        self.session.run(loop.gather, (compact(number, node) for number, node in sorted(replicas)))
         return {number: place.stable for number, place in places.items()}
 
     def seal(
@@ -404,9 +420,11 @@ class Admin(Closing):
         last checkpoint may vanish, and their offsets may be used again. Consumer groups that had read them
         go back to the new end; if the call fails, repeat it for that.
         """
-        router, deadline = self.session.router, self.deadline()
+        router = self.session.router
+        deadline = self.deadline()
 
         async def renew(before: PartitionReport) -> PartitionReport:
+            """End one partition's epoch until a later one is open. Then move the groups' offsets back to its end."""
             old = before.now
             open_epoch = old.term if old.phase == "active" else 0
             if old.phase != "active" and before.epochs:
@@ -432,6 +450,7 @@ class Admin(Closing):
         return {number: future.result() for number, future in futures.items()}
 
     def _places(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
+        """Ask the sequencers for the bounds of partitions."""
         return self._ask(log, numbers, lambda partition: Locate(partition, None, 100), Place)
 
     def settled(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
@@ -439,9 +458,8 @@ class Admin(Closing):
         places = self._places(log, numbers)
         for number, end in [(number, place.released) for number, place in places.items()]:
             while (oldest := places[number].oldest) and oldest.offset < end:
-                if not self.session.run(
-                    self.transactions.settle, log.partitions[number].id, oldest
-                ):
+                partition_id = log.partitions[number].id
+                if not self.session.run(self.transactions.settle, partition_id, oldest):
                     break
                 places[number] = self._places(log, [number])[number]
         return places

@@ -25,7 +25,8 @@ class _Wrapper[C: Closing]:
     sync: C
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        self._arguments, self._options = arguments, options
+        self._arguments = arguments
+        self._options = options
 
     if not TYPE_CHECKING:  # a type checker would accept every name
 
@@ -45,6 +46,8 @@ class _Wrapper[C: Closing]:
 def _threaded[**P, T](
     method: Callable[Concatenate[Any, P], T],
 ) -> Callable[Concatenate[Any, P], Awaitable[T]]:
+    """Wrap a blocking method as a coroutine that runs it in a thread."""
+
     async def call(self: _Wrapper[Any], /, *arguments: P.args, **options: P.kwargs) -> T:
         return await asyncio.to_thread(method, self.sync, *arguments, **options)
 

@@ -71,18 +71,19 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
         raise LogError(f"log {log.name!r}: {error}") from None
     if members is None:
         return
-    how, nodes = log.replication, set(log.nodes or members)
-    if max(how.w, how.r) > how.n:
+    replication = log.replication
+    nodes = set(log.nodes or members)
+    if max(replication.w, replication.r) > replication.n:
         raise LogError(
-            f"W = {how.w} and R = {how.r} must not exceed N = {how.n}, the number of copies"
+            f"W = {replication.w} and R = {replication.r} must not exceed N = {replication.n}, the number of copies"
         )
     if unknown := nodes - set(members):
         raise LogError(f"there is no {names(unknown)} among the voters, which are {names(members)}")
     if len(nodes) < len(log.nodes):
         raise LogError("the list of storage nodes names a node twice")
-    needed = how.n + (not log.sequencer_stores)
+    needed = replication.n if log.sequencer_stores else replication.n + 1
     if len(nodes) < needed:
-        who = f"{how.n} copies" + (
+        who = f"{replication.n} copies" + (
             "" if log.sequencer_stores else " and a sequencer that stores nothing"
         )
         raise LogError(
@@ -92,8 +93,8 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
 
 def with_log(catalog: Catalog, log: LogSpec) -> Catalog:
     """Add a log, or replace the one with its name."""
-    logs = {each.name: each for each in (*catalog.logs, log)}
-    if sum(len(each.partitions) for each in logs.values()) > PARTITIONS_MAX:
+    logs = {spec.name: spec for spec in (*catalog.logs, log)}
+    if sum(len(spec.partitions) for spec in logs.values()) > PARTITIONS_MAX:
         raise LogError(f"a cluster has at most {PARTITIONS_MAX} partitions; remove a log")
     return replace(catalog, logs=tuple(logs.values()))
 
@@ -102,26 +103,31 @@ def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
     """Remove a log."""
     log = find(catalog, name)
     removed = (*catalog.removed, *(partition.id for partition in log.partitions))
-    return Catalog(tuple(each for each in catalog.logs if each is not log), removed[-REMOVED_MAX:])
+    return Catalog(
+        tuple(other for other in catalog.logs if other is not log), removed[-REMOVED_MAX:]
+    )
 
 
 def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
     """Give a new log its partitions. Their ids are consecutive, so they are in different groups."""
     if not 1 <= count <= PARTITIONS_MAX:
         raise LogError(f"a log must have 1 to {PARTITIONS_MAX} partitions, not {count}")
-    bounds = pairwise(HASHES * each // count for each in range(count + 1))
+    bounds = pairwise(HASHES * index // count for index in range(count + 1))
     return replace(
-        log, partitions=tuple(Partition(n, *its) for n, its in enumerate(bounds, first_id))
+        log,
+        partitions=tuple(
+            Partition(partition_id, *hashes) for partition_id, hashes in enumerate(bounds, first_id)
+        ),
     )
 
 
 def grown(log: LogSpec, count: int, first_id: int) -> LogSpec:
     """Add partitions up to `count`. Unlike after a split, old and new records of a key have no order."""
-    if any(each.closed for each in log.partitions):
+    if any(partition.closed for partition in log.partitions):
         raise LogError(f"{log.name} was split or merged before; use: raftdeck dlog split")
     assert count > len(log.partitions)
     new = divided(log, count, first_id).partitions
-    kept = (replace(its, id=old.id) for old, its in zip(log.partitions, new, strict=False))
+    kept = (replace(resized, id=old.id) for old, resized in zip(log.partitions, new, strict=False))
     return replace(log, partitions=(*kept, *new[len(log.partitions) :]))
 
 
@@ -130,27 +136,37 @@ def split(log: LogSpec, number: int, *, first_id: int | None = None) -> LogSpec:
     old = partition_of(log, number)
     if old.high - old.low < 2:
         raise LogError(f"partition {number} cannot be split, because it covers only one key hash")
-    return _succeeded(log, [old], [old.low, (old.low + old.high) // 2, old.high], first_id)
+    return _with_successors(log, [old], [old.low, (old.low + old.high) // 2, old.high], first_id)
 
 
 def merge(log: LogSpec, first: int, second: int, *, first_id: int | None = None) -> LogSpec:
     """Close two partitions. A new one takes their keys, and `first_id`; without that, the next id."""
-    left, right = sorted((partition_of(log, n) for n in (first, second)), key=lambda x: x.low)
+    left, right = sorted(
+        (partition_of(log, number) for number in (first, second)),
+        key=lambda partition: partition.low,
+    )
     if left.high != right.low:
         raise LogError(
             f"the keys of partitions {first} and {second} are not neighbours; see: raftdeck dlog describe {log.name}"
         )
-    return _succeeded(log, [left, right], [left.low, right.high], first_id)
+    return _with_successors(log, [left, right], [left.low, right.high], first_id)
 
 
-def _succeeded(
+def _with_successors(
     log: LogSpec, parents: list[Partition], bounds: list[int], first_id: int | None
 ) -> LogSpec:
+    """Close the parents, and add one successor for each range of hashes between the `bounds`."""
     for parent in parents:
         if parent.closed:
             raise LogError(f"partition {log.partitions.index(parent)} was split or merged before")
     ids = tuple(parent.id for parent in parents)
-    old = (replace(each, closed=True) if each.id in ids else each for each in log.partitions)
+    old = (
+        replace(partition, closed=True) if partition.id in ids else partition
+        for partition in log.partitions
+    )
     first_id = log.partitions[-1].id + 1 if first_id is None else first_id
-    new = (Partition(n, *its, ids) for n, its in enumerate(pairwise(bounds), first_id))
+    new = (
+        Partition(partition_id, *hashes, ids)
+        for partition_id, hashes in enumerate(pairwise(bounds), first_id)
+    )
     return replace(log, partitions=(*old, *new))

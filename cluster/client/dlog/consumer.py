@@ -87,6 +87,7 @@ class Consumer(Closing):
         self._ends = None if follow else ends
 
     def _present_ends(self) -> dict[int, int]:
+        """Return the current end of each partition that is read. Raises `LogError` for a position beyond it."""
         found = self._admin.offsets(self._log, self._numbers())
         for number, offset in self.positions.items():
             if number in found and not 0 <= offset <= found[number].stop:
@@ -136,13 +137,13 @@ class Consumer(Closing):
         log = self._admin.log(self._log) if self._is_outdated else None
         with self._lock:
             if log is not None:
-                self._log, self._is_outdated = log, False
+                self._log = log
+                self._is_outdated = False
             unfinished = [number for number in self._numbers() if number not in self._finished]
             ids = {self._log.partitions[number].id for number in unfinished}
             for number in unfinished:
-                if number not in self._reads and ids.isdisjoint(
-                    self._log.partitions[number].parents
-                ):
+                are_parents_read = ids.isdisjoint(self._log.partitions[number].parents)
+                if are_parents_read and number not in self._reads:
                     self._read_next(number)
             reads = [] if self._unread else list(self._reads.values())
         wait(reads, min(wait_s, threading.TIMEOUT_MAX), FIRST_COMPLETED)
@@ -151,24 +152,30 @@ class Consumer(Closing):
         """Do the second half of `poll`, which does not wait."""
         entries = list(self._unread) or self._decode_next()
         self._unread.clear()
-        self._move_on()
+        self._advance_positions()
         return entries
 
     def one_by_one(self) -> Iterator[Entry]:
         """Do what `take` does. If the caller stops early, the rest stays."""
-        self._unread += () if self._unread else self._decode_next()
+        if not self._unread:
+            self._unread += self._decode_next()
         while self._unread:
             entry = self._unread.popleft()
             self.positions[entry.partition] = entry.offset + 1
             yield entry
-        self._move_on()
+        self._advance_positions()
 
-    def _move_on(self) -> None:
+    def _advance_positions(self) -> None:
+        """Move `positions` past the last read, including the records that it has skipped."""
         self.positions |= self._read_to
         self._read_to = {}
 
     def _decode_next(self) -> list[Entry]:
-        self._move_on()
+        """Return the records of one finished read, if there is one, and start that partition's next read.
+
+        Raises `GapError`. A trim before the first record of a partition without a position is not an error.
+        """
+        self._advance_positions()
         with self._lock:
             number = next((number for number, read in self._reads.items() if read.done()), None)
             if number is None:
@@ -181,20 +188,29 @@ class Consumer(Closing):
                     return []
                 self.positions[number] = gap.end
                 raise
-            start, end = self._position(number), self._readers[number].offset
-            self._read_to[number] = end = (
-                end if self._ends is None else min(end, self._ends[number])
-            )
+            start = self._position(number)
+            end = self._readers[number].offset
+            if self._ends is not None:
+                end = min(end, self._ends[number])
+            self._read_to[number] = end
             self._read_next(number)
-        return [x for batch in batches for x in entries_of(batch, number, start) if x.offset < end]
+        return [
+            entry
+            for batch in batches
+            for entry in entries_of(batch, number, start)
+            if entry.offset < end
+        ]
 
     def _numbers(self) -> Iterable[int]:
+        """Return the numbers of the partitions to read."""
         return range(len(self._log.partitions)) if self._chosen is None else self._chosen
 
     def _position(self, number: int) -> int:
+        """Return the offset at which reading a partition continues."""
         return self.positions.get(number, self._begins.get(number, 0))
 
     def _read_next(self, number: int) -> None:
+        """Start the next read of a partition, or mark the partition as finished."""
         session = self._admin.session
         if number not in self._readers:
             self._readers[number] = Reader(
@@ -203,6 +219,7 @@ class Consumer(Closing):
         reader = self._readers[number]
         if reader.has_ended or (self._ends is not None and reader.offset >= self._ends[number]):
             self._finished.add(number)
-            self._is_outdated |= self._ends is None
+            if self._ends is None:  # the catalog has the partition's successors
+                self._is_outdated = True
         else:
             self._reads[number] = session.submit(partial(reader.read, self._admin.deadline()))

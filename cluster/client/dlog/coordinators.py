@@ -51,7 +51,8 @@ class SharedMark:
     """
 
     def __init__(self, client: Client, number: int) -> None:
-        self._client, self._key = client, b"%s%d" % (_MARKS, number)
+        self._client = client
+        self._key = b"%s%d" % (_MARKS, number)
         item = client.get(self._key).item
         self._value = item.value if item else None
         self.reserved = int(self._value or 0)
@@ -60,7 +61,8 @@ class SharedMark:
         """See `node.dlog.ids.Mark`. Also raises `ClientError`."""
         if self._client.cas(self._key, self._value, b"%d" % value).code != OutcomeCode.OK:
             raise IdError("another coordinator has taken this coordinator number")
-        self._value, self.reserved = b"%d" % value, value
+        self._value = b"%d" % value
+        self.reserved = value
 
 
 def serve(
@@ -76,7 +78,8 @@ def serve(
         zmq.Context() as context,
         context.socket(zmq.ROUTER) as socket,
     ):
-        socket.linger, socket.maxmsgsize = 0, 1_024
+        socket.linger = 0
+        socket.maxmsgsize = 1_024
         socket.bind(address)
         while not stop.is_set():
             lost = threading.Event()
@@ -96,11 +99,11 @@ def serve(
 
 
 def _lease_number(store: Store, lease: int, address: str) -> int:
+    """Lease the lowest free coordinator number, and publish the address under it. Raises `IdError`."""
     for number in range(1 << TWITTER.worker_bits):
         key = b"%s%d" % (_LEASED, number)
-        if store.do(
-            Txn([Compare(key, "version", "=", 0)], [Put(key, address.encode(), lease)])
-        ).succeeded:
+        put_if_absent = Txn([Compare(key, "version", "=", 0)], [Put(key, address.encode(), lease)])
+        if store.do(put_if_absent).succeeded:
             return number
     raise IdError("all coordinator numbers are leased")
 
@@ -110,9 +113,10 @@ class Ids(Closing):
 
     def __init__(self, client: Client) -> None:
         """`client` is `Admin.map`."""
-        if why := shortage(1):
-            raise DefiniteError(why)
-        self._client, self._context = client, zmq.Context()
+        if reason := shortage(1):
+            raise DefiniteError(reason)
+        self._client = client
+        self._context = zmq.Context()
         self._sockets: dict[int, Socket] = {}
         close_if_forgotten(self, self._context, self._sockets.values())
         self._checked_at = -float("inf")
@@ -126,6 +130,7 @@ class Ids(Closing):
         """Return 1 to 4,096 new ids. Raises `ClientError` if no coordinator answers."""
         if not 1 <= count <= IDS_MAX:
             raise ValueError(f"count must be from 1 to {IDS_MAX}")
+        # The first attempt may use a recent list of coordinators. The two retries read it again.
         for age_s in (LEASE_S, 0, 0):
             if monotonic() - self._checked_at >= age_s:
                 self._connect()
@@ -142,14 +147,17 @@ class Ids(Closing):
         )
 
     def _connect(self) -> None:
+        """Connect anew to all coordinators that hold a lease."""
         self._disconnect()
         self._checked_at = monotonic()
         for item in self._client.scan(Range(_LEASED, prefix_end(_LEASED))):
-            socket = self._sockets[int(item.key.removeprefix(_LEASED))] = self._context.socket(
-                zmq.REQ
-            )
-            socket.linger, socket.immediate = 0, 1
-            socket.sndtimeo, socket.rcvtimeo = ANSWER_MS // 10, ANSWER_MS
+            number = int(item.key.removeprefix(_LEASED))
+            socket = self._context.socket(zmq.REQ)
+            self._sockets[number] = socket
+            socket.linger = 0
+            socket.immediate = 1
+            socket.sndtimeo = ANSWER_MS // 10
+            socket.rcvtimeo = ANSWER_MS
             socket.connect(item.value.decode())
 
     def _disconnect(self) -> None:

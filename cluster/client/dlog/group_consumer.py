@@ -40,9 +40,14 @@ def families(log: LogSpec) -> list[list[int]]:
     """Group the partitions that a split or a merge connects. One member reads them, so keys keep their order."""
     found: list[list[int]] = []
     for number, partition in enumerate(log.partitions):
-        related = [x for x in found if any(log.partitions[n].id in partition.parents for n in x)]
-        found = [x for x in found if x not in related]
-        found.append(sorted([number, *(n for family in related for n in family)]))
+        related = [
+            family
+            for family in found
+            if any(log.partitions[member].id in partition.parents for member in family)
+        ]
+        found = [family for family in found if family not in related]
+        relatives = [member for family in related for member in family]
+        found.append(sorted([number, *relatives]))
     return found
 
 
@@ -73,16 +78,21 @@ class GroupConsumer(Closing):
         self.generation = 0
         self.partitions: list[int] = []
         """The share of this member in that generation."""
-        self._group, self._start, self._session_s = group, start, session_s
+        self._group = group
+        self._start = start
+        self._session_s = session_s
         self._given_session_s = session_s
-        self._follow, self._is_share_final = follow, False
+        self._follow = follow
+        self._is_share_final = False
         self._consumer: Consumer | None = None
         self._committed: Mapping[int, Offset] = {}
         self._members = Generation()
         self._polled_in: tuple[int, Generation] | None = None
         """The generation of the first record that the caller has got and not committed."""
-        self._lease, self._name = contextlib.ExitStack(), ""
-        self._check_at = self._joined_at = 0.0
+        self._lease = contextlib.ExitStack()
+        self._name = ""
+        self._check_at = 0.0
+        self._joined_at = 0.0
         self._news: dict[tuple[bytes, bytes], Future[bool]] = {}
         """By range of keys: done when it has changed, or when the wait for that has failed."""
         self._admin = Admin(endpoints, timeout)
@@ -122,6 +132,7 @@ class GroupConsumer(Closing):
                 return []
 
     def _poll(self, consumer: Consumer, wait_s: float) -> list[Entry]:
+        """Poll the consumer. If a restore has taken back records that it read, rewind."""
         try:
             return consumer.poll(wait_s)
         except DivergedError:  # the positions are void, and must not be committed
@@ -132,7 +143,10 @@ class GroupConsumer(Closing):
     def progress(self) -> Progress:
         """The offsets after the records that `poll` has returned, with the generation of the first of them."""
         positions = self._consumer.positions if self._consumer else {}
-        offsets = {self._log.partitions[n].id: Offset(offset) for n, offset in positions.items()}
+        offsets = {
+            self._log.partitions[partition].id: Offset(offset)
+            for partition, offset in positions.items()
+        }
         number, members = self._polled_in or (self.generation, self._members)
         return Progress(self._group, number, offsets, members)
 
@@ -142,7 +156,8 @@ class GroupConsumer(Closing):
             check_has("each of unprocessed", entry, "offset", "an Entry from poll")
         progress = self.progress
         rest = {
-            self._log.partitions[x.partition].id: Offset(x.offset) for x in reversed(unprocessed)
+            self._log.partitions[entry.partition].id: Offset(entry.offset)
+            for entry in reversed(unprocessed)
         }
         progress = progress._replace(offsets={**progress.offsets, **rest})
         if self._polled_in is not None or progress.offsets != self._committed:
@@ -155,7 +170,8 @@ class GroupConsumer(Closing):
 
     def note_commit(self, progress: Progress) -> None:
         """Take note that a transaction has committed some `progress`."""
-        self._committed, self._polled_in = progress.offsets, None
+        self._committed = progress.offsets
+        self._polled_in = None
 
     def rewind(self) -> None:
         """Go back to the committed offsets. The caller forgets the records that it has got since."""
@@ -163,21 +179,27 @@ class GroupConsumer(Closing):
         self._polled_in = None
 
     def _stop_reading(self) -> None:
+        """Close the consumer, so that the next poll checks the group and resumes at the committed offsets."""
         if self._consumer is not None:
             self._consumer.close()
-        self._consumer, self._check_at, self._committed = None, 0.0, {}
+        self._consumer = None
+        self._check_at = 0.0
+        self._committed = {}
 
     def _check(self) -> None:
-        """Follow the newest generation."""
-        began, self._check_at = monotonic(), 0.0
+        """Follow the group's newest generation: take this member's share, resume reading, and plan the next check."""
+        began = monotonic()
+        self._check_at = 0.0
         self._await_news()
         number, members, log, sharing = self._agree()
         is_new_log = log.partitions[0].id != self._log.partitions[0].id
         if is_new_log or (number, members) != (self.generation, self._members):
             self._stop_reading()
             share = families(log)[sharing.index(self._name) :: len(sharing)]
-            self.partitions = sorted(n for family in share for n in family)
-            self._log, self.generation, self._members = log, number, members
+            self.partitions = sorted(partition for family in share for partition in family)
+            self._log = log
+            self.generation = number
+            self._members = members
         # Another member may be dead. That shows only when its lease has ended.
         self._is_share_final = len(sharing) == 1 or began > self._joined_at + self._session_s + 1
         if self._consumer is None and self.partitions:
@@ -190,10 +212,11 @@ class GroupConsumer(Closing):
             self._check_at = min(self._check_at, self._joined_at + self._session_s + 1)
 
     def _await_news(self) -> None:
-        """Let the node tell us of the next change of the generation, the members or the logs."""
+        """Start the watches that report the next change of the generation, the members or the logs."""
         if self._news and not any(map(Future.done, self._news.values())):
             return
-        session, group = self._admin.session, self._group
+        session = self._admin.session
+        group = self._group
         shared = session.map_of(self._admin.map)
         revision = session.run(shared.revision)
         for keys in (key_of(group, "generation"), key_of(group, "members0")), (CATALOG_KEY, b""):
@@ -201,51 +224,66 @@ class GroupConsumer(Closing):
                 self._news[keys] = session.submit(partial(shared.changed, *keys, revision))
 
     def _agree(self) -> tuple[int, Generation, LogSpec, list[str]]:
-        """Begin a generation if members or partitions have changed. Return it, our log, and who shares that."""
-        run, groups, group = self._admin.session.run, self._admin.groups, self._group
+        """Join the group, and begin a generation if its members or partitions have changed.
+
+        Return the generation's number, the generation, this member's log, and the members that read that log.
+        """
+        run = self._admin.session.run
+        groups = self._admin.groups
+        group = self._group
         while True:
             standing = self._admin.session.submit(partial(groups.standing, group))
             logs = Catalog(self._admin.logs())  # in the same round trip
             number, generation, members = standing.result()
             log = find(logs, self._log.name)
-            sizes = {x.name: len(x.partitions) for x in logs.logs if x.name in members.values()}
+            sizes = {
+                spec.name: len(spec.partitions)
+                for spec in logs.logs
+                if spec.name in members.values()
+            }
             if KAFKA in members:
                 raise LogError(f"Kafka's clients are members of the group {group}; stop them first")
             if self._name not in members:
                 self._join()
             elif generation == (wanted := Generation(tuple(members), sizes)):
-                sharing = [name for name, its in members.items() if its == log.name]
+                sharing = [name for name, log_name in members.items() if log_name == log.name]
                 return number, generation, log, sharing
             else:
                 run(groups.advance, group, number, wanted)
 
     def _join(self) -> None:
+        """Register as a new member, with a random name and a new lease."""
         self._lease.close()
         self._session_s = self._given_session_s + 2 * hardware_margin_s(self._admin.endpoints)
-        store, name = Store(self._admin.map, scope=Scope.INTERNAL), secrets.token_hex(6)
+        store = Store(self._admin.map, scope=Scope.INTERNAL)
+        name = secrets.token_hex(6)
         try:
             lease = self._lease.enter_context(store.lease(self._session_s))
             store.do(Put(key_of(self._group, f"members/{name}"), self._log.name.encode(), lease))
         except RefusedError as error:
             raise LogError(f"cannot join the group {self._group}: {error}") from None
-        self._name, self._joined_at = name, monotonic()
+        self._name = name
+        self._joined_at = monotonic()
 
     def _resume(self) -> Consumer | None:
-        """Start reading at the committed offsets. None: they may still change."""
-        admin, log = self._admin, self._log
+        """Create a consumer at the committed offsets. Return None while a transaction or a rebalance may change them."""
+        admin = self._admin
+        log = self._log
         numbers = {log.partitions[number].id: number for number in self.partitions}
         found = admin.session.run(admin.transactions.stable_offsets, self._group, numbers)
         if found is None:
             return None
         start = {number: found[id_].offset for id_, number in numbers.items() if id_ in found}
-        new = [
-            n
-            for x in families(log)
-            if x[0] in self.partitions and start.keys().isdisjoint(x)
-            for n in x
+        never_read = [
+            number
+            for family in families(log)
+            if family[0] in self.partitions and start.keys().isdisjoint(family)
+            for number in family
         ]
-        if self._start == "latest" and new:
-            ends = {n: span.stop for n, span in admin.offsets(log, new, committed=True).items()}
+        if self._start == "latest" and never_read:
+            ends = {
+                n: span.stop for n, span in admin.offsets(log, never_read, committed=True).items()
+            }
             chosen = {log.partitions[number].id: Offset(end) for number, end in ends.items()}
             try:
                 admin.session.run(

@@ -165,11 +165,15 @@ class Groups:
 
     async def standing(self, group: str) -> tuple[int, Generation, dict[str, str]]:
         """Return the results of `generation` and `members`, from one read."""
-        key, prefix = key_of(group, "generation"), key_of(group, "members/")
-        number, generation, members = 0, Generation(), {}
+        key = key_of(group, "generation")
+        prefix = key_of(group, "members/")
+        number = 0
+        generation = Generation()
+        members = {}
         for item in await self._map.between(key, prefix_end(prefix)):
             if item.key == key:
-                number, generation = item.version, decoded(item, Generation)
+                number = item.version
+                generation = decoded(item, Generation)
             elif item.key.startswith(prefix):
                 name = item.key[len(prefix) :].decode(errors="replace")
                 members[name] = item.value.decode(errors="replace")
@@ -191,15 +195,20 @@ class Groups:
 
     async def positions(self, log: LogSpec) -> dict[str, list[int]]:
         """Return the groups that read a log, with their offset in each partition: 0 until they commit one."""
-        found, ids = {}, [partition.id for partition in log.partitions]
+        found = {}
+        ids = [partition.id for partition in log.partitions]
         for group, offsets in (await self.all_offsets()).items():
             if offsets.keys() & ids or log.name in (await self.members(group)).values():
-                found[group] = [offsets[x].offset if x in offsets else 0 for x in ids]
+                found[group] = [
+                    offsets[partition_id].offset if partition_id in offsets else 0
+                    for partition_id in ids
+                ]
         return found
 
     async def no_new_readers(self) -> list[Compare]:
         """Return compares that hold until a group gets a new member, or its first offset in a partition."""
-        revision, bounds = await self._map.revision(), [_GROUPS]
+        revision = await self._map.revision()
+        bounds = [_GROUPS]
         # Every transaction creates a staged key, so these are left out.
         staged = sorted(key_of(group, "staged/") for group in await self.names())
         for prefix in staged[: OPERATIONS_MAX // 2]:
@@ -217,9 +226,11 @@ class Groups:
 
         Then `pull_back` can tell them from equal offsets of later epochs at any time.
         """
-        for group, own in offsets.items():
-            if (old := own.get(partition)) and old.offset > above and old.leader_epoch <= 0:
-                new = own[partition] = old._replace(leader_epoch=epoch)
+        for group, group_offsets in offsets.items():
+            old = group_offsets.get(partition)
+            if old and old.offset > above and old.leader_epoch <= 0:
+                new = old._replace(leader_epoch=epoch)
+                group_offsets[partition] = new
                 key = key_of(group, f"offsets/{partition}")
                 same = Compare(key, "value", "=", old.encode())
                 await self._map.change([same], [Put(key, new.encode())])
@@ -229,10 +240,11 @@ class Groups:
     ) -> None:
         """Move `offsets` that are beyond the end of their epoch back to it. `report` must be newer than they are."""
         partition = report.now.id
-        for group, own in offsets.items():
-            offset, _, epoch = own.get(partition, Offset(0))
+        for group, group_offsets in offsets.items():
+            offset, _, epoch = group_offsets.get(partition, Offset(0))
             end = next(
-                (x.start for x in report.epochs if 0 < epoch < x.number), report.now.released
+                (later.start for later in report.epochs if 0 < epoch < later.number),
+                report.now.released,
             )
             if offset > end:
                 progress = Progress(group, None, {partition: Offset(end)})
@@ -241,11 +253,14 @@ class Groups:
 
     async def delete_offsets(self, group: str, partitions: Iterable[int]) -> None:
         """Delete the committed offsets in some partitions."""
-        await self._map.change([], [Delete(key_of(group, f"offsets/{x}")) for x in partitions])
+        await self._map.change(
+            [], [Delete(key_of(group, f"offsets/{partition}")) for partition in partitions]
+        )
 
     async def stagers(self, group: str, partitions: Iterable[int]) -> dict[int, set[int]]:
         """Return the producers whose open transactions have offsets for some partitions, with those."""
-        found, wanted = await self._map.below(key_of(group, "staged/")), set(partitions)
+        found = await self._map.below(key_of(group, "staged/"))
+        wanted = set(partitions)
         staged = {int(key): wanted & decoded(item, set[int]) for key, item in found.items()}
         return {producer: own for producer, own in staged.items() if own}
 

@@ -58,7 +58,9 @@ class Map:
         self, loop: Loop, submit: Callable[[Subject], Future[Any]], wall_ms: Callable[[], int]
     ) -> None:
         """`submit` gives a result or a `ClientError`. `wall_ms` is the Unix time of this client."""
-        self.loop, self.wall_ms, self._submit = loop, wall_ms, submit
+        self.loop = loop
+        self.wall_ms = wall_ms
+        self._submit = submit
 
     def ahead(self, by_ms: int) -> Map:
         """Return the same map, for a client whose clock is wrong."""
@@ -85,7 +87,7 @@ class Map:
 
         All pages are read at one revision. It needs a client of one group.
         """
-        return {x.key[len(prefix) :]: x for x in await self.between(*with_prefix(prefix))}
+        return {item.key[len(prefix) :]: item for item in await self.between(*with_prefix(prefix))}
 
     async def between(self, key: bytes, end: bytes) -> Sequence[KeyValue]:
         """As `below`, for a range of keys."""
@@ -120,7 +122,8 @@ class Map:
         It needs a client of one group.
         """
         parts = [
-            Txn(then=steps[n : n + OPERATIONS_MAX]) for n in range(0, len(steps), OPERATIONS_MAX)
+            Txn(then=steps[start : start + OPERATIONS_MAX])
+            for start in range(0, len(steps), OPERATIONS_MAX)
         ]
         try:
             result = result_of(
@@ -134,9 +137,12 @@ class Map:
 class _FencedMap(Map):
     def __init__(self, shared: Map, guard: Compare, refusal: Callable[[], ClientError]) -> None:
         super().__init__(shared.loop, shared._submit, shared.wall_ms)
-        self._shared, self._guard, self._refusal = shared, guard, refusal
+        self._shared = shared
+        self._guard = guard
+        self._refusal = refusal
 
     async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
+        """Change the map only while the guard holds. After a failure, test the guard alone to find the cause."""
         revision = await self._shared.change([self._guard, *compares], steps)
         if not revision and not await self._shared.change([self._guard], []):
             raise self._refusal()

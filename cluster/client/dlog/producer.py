@@ -38,7 +38,9 @@ from node.limits import MIB
 from wal.arguments import wrong_type
 
 BUFFER_BYTES: Final = 16 * MIB
+_ERRORS_MAX: Final = 1_024
 _ZERO: Final = Record(None).schema
+"""The default of `time_ms` and `schema`. A comparison by identity also excludes 0.0 and False."""
 
 
 class _Delivery:
@@ -53,6 +55,7 @@ class _Delivery:
 
     @cached_property
     def results(self) -> list[Position | ClientError]:
+        """Wait for the chunk, and return the position or the error of each record."""
         if is_finalizing() and not self.future.done():
             return [IndefiniteError(EXITING)] * len(self.chunk.sizes)
         self.future.result()
@@ -72,19 +75,20 @@ class Receipt(NamedTuple):
 
     def outcomes(self) -> list[Position | ClientError]:
         """Return the position or the error of each record."""
-        found = [each for delivery, own in self.parts for each in delivery.results[own]]
-        for each in found if self.errors else ():
-            if isinstance(each, ClientError):
-                self.errors.pop(each, None)
-        return found
+        outcomes = [outcome for delivery, own in self.parts for outcome in delivery.results[own]]
+        if self.errors:  # the producer need not raise the errors that the caller sees here
+            for outcome in outcomes:
+                if isinstance(outcome, ClientError):
+                    self.errors.pop(outcome, None)
+        return outcomes
 
     def result(self) -> Position:
         """Return the position of the first record. Raises the first error of any record."""
         if not (outcomes := self.outcomes()):
             raise LogError("no record was sent, so there is no position")
-        for each in outcomes:
-            if isinstance(each, ClientError):
-                raise each
+        for outcome in outcomes:
+            if isinstance(outcome, ClientError):
+                raise outcome
         assert isinstance(outcomes[0], Position)
         return outcomes[0]
 
@@ -118,7 +122,7 @@ class Producer(Closing):
             catalog = self._admin.catalog()
             spec = find(catalog, log)
             if not allows_reserved:
-                Guard(self._admin.map).check_write(spec, {x.name for x in catalog.logs})
+                Guard(self._admin.map).check_write(spec, {other.name for other in catalog.logs})
         except BaseException:
             self._admin.close()
             raise
@@ -164,19 +168,23 @@ class Producer(Closing):
         if is_finalizing():
             raise DefiniteError(EXITING)
         if partition is not None:
-            self._know(partition)
-        parts, start, ends = [], 0, [0, *accumulate(sizes)]
+            self._require_partition(partition)
+        parts = []
+        start = 0
+        ends = [0, *accumulate(sizes)]
         with self._changed:
             while not self.has_room:
                 self._changed.wait()
             while start < len(records):
                 delivery = self._delivery_for(sizes[start], partition)
-                stop = max(
-                    start + 1, bisect_right(ends, ends[start] + BATCH_BYTES - delivery.size) - 1
-                )
-                chunk, size = delivery.chunk, ends[stop] - ends[start]
+                # Take the records that fit into the delivery, but at least one.
+                room = BATCH_BYTES - delivery.size
+                stop = max(start + 1, bisect_right(ends, ends[start] + room) - 1)
+                chunk = delivery.chunk
+                size = ends[stop] - ends[start]
                 parts.append((delivery, slice(len(chunk.sizes), len(chunk.sizes) + stop - start)))
-                chunk.is_divisible &= stop - start == 1
+                if stop - start > 1:
+                    chunk.is_divisible = False
                 chunk.records += records[start:stop]
                 chunk.sizes += sizes[start:stop]
                 delivery.size += size
@@ -184,8 +192,8 @@ class Producer(Closing):
                 start = stop
         return Receipt(parts, self._errors)
 
-    def _know(self, partition: int) -> None:
-        """Raise `LogError` unless the partition exists. A split may have made it since we looked."""
+    def _require_partition(self, partition: int) -> None:
+        """Raise `LogError` unless the partition exists. For an unknown one, reread the catalog: a split may have made it."""
         check_integer("partition", partition)
         writer = self.writer
 
@@ -200,6 +208,7 @@ class Producer(Closing):
         partition_of(writer.log, partition)
 
     def _delivery_for(self, size: int, partition: int | None) -> _Delivery:
+        """Return a delivery with room for `size` bytes: the one that is still gathering, or a new one. Hold the lock."""
         known = self._gathering.get(partition)
         if known is not None and known.size + size <= BATCH_BYTES:
             return known
@@ -212,6 +221,7 @@ class Producer(Closing):
         return delivery
 
     async def _deliver(self, delivery: _Delivery) -> None:
+        """Write a delivery on the session's thread. Then count its outcomes, and free its room in the buffer."""
         with self._changed:
             self._gathering.clear()
         try:
@@ -222,7 +232,7 @@ class Producer(Closing):
                 for places, outcome in delivery.chunk.outcomes:
                     if isinstance(outcome, Position):
                         self.acknowledged += len(places)
-                    elif len(self._errors) < 1_024:
+                    elif len(self._errors) < _ERRORS_MAX:
                         self._errors[outcome] = None
                 delivery.chunk.records = []
                 self._pending.discard(delivery)
@@ -281,7 +291,8 @@ def _sizes_of(records: list[Record]) -> list[int]:
     sizes = []
     for record in records:
         try:
-            value, key = record.value, record.key
+            value = record.value
+            key = record.key
         except AttributeError:
             raise wrong_type("each of the records", "a Record", record) from None
         is_plain = type(value) is bytes and (key is None or type(key) is bytes)

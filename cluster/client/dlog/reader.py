@@ -53,15 +53,22 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
     """Decode a batch from an offset on. Compaction may have removed some records."""
-    head, appended_ms = batch.head, batch.head.totals.appended_ms
+    head = batch.head
+    appended_ms = batch.head.totals.appended_ms
     return [
         Entry(
-            partition, offset, head.epoch, x.value, x.key,
-            0 if x.time_ms < 0 else x.time_ms or appended_ms, x.headers, x.schema,  # see TIME_ZERO
+            partition,
+            offset,
+            head.epoch,
+            record.value,
+            record.key,
+            0 if record.time_ms < 0 else record.time_ms or appended_ms,  # see `TIME_ZERO`
+            record.headers,
+            record.schema,
         )
-        for offset, x in enumerate(unpack_records(batch.payload), head.offset)
-        if x is not None and offset >= start
-    ]  # fmt: skip
+        for offset, record in enumerate(unpack_records(batch.payload), head.offset)
+        if record is not None and offset >= start
+    ]
 
 
 class _Ahead:
@@ -71,7 +78,8 @@ class _Ahead:
         self.batches: deque[Found] = deque()
         self.epochs: dict[int, Epoch] = {}
         """Those of the batches, by their numbers."""
-        self._committed, self._markers = committed, markers
+        self._committed = committed
+        self._markers = markers
         self._open: dict[int, list[Head]] = {}
         """By producer: the batches of the transaction whose end was not seen yet."""
         self._undecided: set[int] = set()
@@ -84,41 +92,49 @@ class _Ahead:
         return bool(self.batches) and self.batches[0].head.offset not in self._undecided
 
     def extend(self, batches: Iterable[Found], epoch: Epoch) -> None:
+        """Append found batches. Those of a transaction stay undecided until its end is found.
+
+        A transaction ends with its marker. It is also aborted when its producer begins another one.
+        """
         if not self.batches:
             self.epochs.clear()
         self.epochs[epoch.number] = epoch
         for found in batches:
             self.batches.append(found)
-            head, origin = found.head, found.head.origin
+            head = found.head
+            origin = found.head.origin
             if origin.marker and not self._markers:
                 self._skipped.add(head.offset)
             if not (self._committed and origin.transaction):
                 continue
             earlier = self._open.get(origin.producer, [])
-            is_same = bool(earlier) and earlier[0].origin.transaction == origin.transaction
-            if origin.marker or not is_same:
-                offsets = {each.offset for each in self._open.pop(origin.producer, ())}
+            is_same_transaction = (
+                bool(earlier) and earlier[0].origin.transaction == origin.transaction
+            )
+            if origin.marker or not is_same_transaction:
+                offsets = {sent.offset for sent in self._open.pop(origin.producer, ())}
                 self._undecided -= offsets
-                if not (is_same and origin.marker == "commit"):
+                if not (is_same_transaction and origin.marker == "commit"):
                     self._skipped |= offsets
             if not origin.marker:
                 self._open.setdefault(origin.producer, []).append(head)
                 self._undecided.add(head.offset)
 
     def wanted(self) -> list[Found]:
-        """Return the next batches to fetch. They are from one epoch."""
+        """Return the next batches to fetch: those of one epoch, up to the first undecided one."""
         epoch = self.batches[0].head.epoch
-        known = takewhile(
-            lambda x: x.head.epoch == epoch and x.head.offset not in self._undecided,
+        decided = takewhile(
+            lambda found: found.head.epoch == epoch and found.head.offset not in self._undecided,
             islice(self.batches, HEADS_MAX),
         )
-        return [found for found in known if found.head.offset not in self._skipped]
+        return [found for found in decided if found.head.offset not in self._skipped]
 
     def drop(self, count: int, end: int) -> int:
         """Drop `count` wanted batches, and the skipped ones around them. Return the offset after them."""
         while self.batches and (count or self.batches[0].head.offset in self._skipped):
             head = self.batches.popleft().head
-            count -= head.offset not in self._skipped
+            if head.offset not in self._skipped:
+                count -= 1
             self._skipped.discard(head.offset)
             end = head.end
         return end
@@ -146,9 +162,14 @@ class Reader:
         """Whether it has read all of a partition that was split or merged."""
         self.place: Place | None = None
         """What it has last heard about the partition."""
-        self._router, self._loop, self._transactions = router, router.loop, transactions
-        self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
-        self._committed, self._markers = transactions is not None, markers
+        self._router = router
+        self._loop = router.loop
+        self._transactions = transactions
+        self._number = number
+        self._id = log.partitions[number].id
+        self._copies = log.replication.r
+        self._committed = transactions is not None
+        self._markers = markers
         self._ahead = _Ahead(committed=self._committed, markers=markers)
         # It starts wide, because no heartbeat waits behind a first fetch that is too large.
         self._window = Window(16 * KIB, SECOND, copies.READ_BYTES)
@@ -165,21 +186,20 @@ class Reader:
         """
         timeouts = growing_timeouts(500 * MS)
         while True:
-            timeout, trouble = next(timeouts), ""
+            timeout = next(timeouts)
+            trouble = ""
             if not self._ahead.is_ready and not await self._has_news(deadline):
                 return []
             while not (self._ahead.is_ready or trouble):
-                trouble = await self._look_ahead(timeout, deadline)
+                trouble = await self._find_batches(timeout, deadline)
             if not trouble:
                 wanted = self._ahead.wanted()
                 batches = await self._fetch(wanted, timeout, deadline) if wanted else []
                 if batches or not wanted:
                     self.offset = self._ahead.drop(len(batches), self.offset)
                     if batches:
-                        self._last_read = (
-                            self._ahead.epochs[wanted[0].head.epoch],
-                            batches[-1].head.end - 1,
-                        )
+                        epoch = self._ahead.epochs[wanted[0].head.epoch]
+                        self._last_read = epoch, batches[-1].head.end - 1
                     return batches
                 trouble = "the node that stores the record does not answer"
             self._move_to(self.offset)
@@ -191,10 +211,12 @@ class Reader:
 
     async def _fetch(self, wanted: list[Found], timeout: int, deadline: int) -> list[Batch]:
         """Fetch a window of batches, or one that is larger. After a slow fetch, the next one gets more time."""
-        window, began = self._window, self._loop.now
+        window = self._window
+        began = self._loop.now
         sizes = list(accumulate(found.head.size for found in wanted))
         count = max(1, sum(size <= window.size for size in sizes))
         slowest_ns = LATE_NS * sizes[count - 1] // PAYLOAD_BYTES_MAX
+        # Allow twice the time of the last fetch, within the slowest possible link and the deadline.
         timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began
@@ -206,10 +228,12 @@ class Reader:
         return batches
 
     def _move_to(self, offset: int) -> None:
-        self.offset, self._ahead = offset, _Ahead(committed=self._committed, markers=self._markers)
+        """Continue at an offset, and forget the batches that were found ahead."""
+        self.offset = offset
+        self._ahead = _Ahead(committed=self._committed, markers=self._markers)
 
     async def _has_news(self, deadline: int) -> bool:
-        """Wait a while for a record that may be read."""
+        """Wait briefly for a readable record, and tell whether there is one. Try to end a transaction that blocks it."""
         place = await self._locate(self.offset, deadline, committed=self._committed)
         if self._transactions and place.oldest and self.offset >= place.stable:
             await self._transactions.settle(self._id, place.oldest)
@@ -218,6 +242,10 @@ class Reader:
         return self.offset < place.released
 
     async def _locate(self, offset: int | None, deadline: int, *, committed: bool = False) -> Place:
+        """Ask for the partition's bounds and the epoch of an offset, until the partition has reached that offset.
+
+        Raises `TrimmedError` if the reader is before the start, and `BehindEndError` if it is beyond the end.
+        """
         while True:
             place = await self._router.locate(self._id, offset, deadline, committed=committed)
             if isinstance(place, Failed):
@@ -233,7 +261,10 @@ class Reader:
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
 
     async def _ends_before(self, offset: int, place: Place) -> bool:
-        """Tell whether the end is surely too low. Waiting for it to grow would skip records in silence."""
+        """Tell whether a confirmed sequencer reports an end below `offset`.
+
+        The reader must then fail. If it waited for the partition to grow, it would silently skip the new records.
+        """
         if not place.sequencer:
             return False
         ends = await self._loop.ask(place.sequencer, Follow(self._id, confirm=True), SECOND)
@@ -246,7 +277,8 @@ class Reader:
         """
         if self._last_read is None or place.epoch is None:
             return
-        (epoch, offset), found = self._last_read, place.epoch
+        epoch, offset = self._last_read
+        found = place.epoch
         if found.identity in (epoch.identity, self._trusted):
             return
         while True:
@@ -258,7 +290,8 @@ class Reader:
             if self._loop.now >= deadline:
                 raise BehindEndError(f"partition {self._number} ends at offset {there.released}")
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
-        if offset >= there.start and (there.epoch and there.epoch.identity) != epoch.identity:
+        is_same_epoch = there.epoch is not None and there.epoch.identity == epoch.identity
+        if offset >= there.start and not is_same_epoch:
             raise DivergedError(
                 f"partition {self._number} no longer has the record that this consumer read at offset"
                 f" {offset}: the cluster was restored, or a loss was accepted; create a new consumer"
@@ -266,12 +299,16 @@ class Reader:
         self._trusted = found.identity
 
     def _skip(self, kind: type[GapError], end: int) -> GapError:
+        """Move the reader to the end of a gap, and return the error that reports the gap."""
         start = self.offset
         self._move_to(end)
         return kind(self._number, start, end)
 
-    async def _look_ahead(self, timeout: int, deadline: int) -> str:
-        """Find further batches. If there are none to read, return why."""
+    async def _find_batches(self, timeout: int, deadline: int) -> str:
+        """Ask the nodes for the heads of the next batches. Return "" if some are readable, else the reason.
+
+        Raises `GapError` if all nodes have answered, and none has the next batch.
+        """
         start = self._ahead.batches[-1].end if self._ahead.batches else self.offset
         place = self.place if start == self.offset else await self._locate(start, deadline)
         assert place is not None
@@ -280,20 +317,21 @@ class Reader:
         epoch = place.epoch
         assert epoch is not None, "every released offset is in an epoch"
         span = Describe(self._id, epoch.number, start, epoch.limit(place.released))
-        nodes, needed = (
-            {*place.members, *self._router.nodes()},
-            min(self._copies, len(place.members)),
-        )
+        nodes = {*place.members, *self._router.nodes()}
+        needed = min(self._copies, len(place.members))
         stretch, answered = await copies.survey(self._loop, nodes, span, timeout, needed)
         readable = [
-            *takewhile(lambda x: isinstance(x, Found) and len(x.holders) >= needed, stretch)
+            *takewhile(
+                lambda part: isinstance(part, Found) and len(part.holders) >= needed, stretch
+            )
         ]
         self._ahead.extend(cast("list[Found]", readable), epoch)
         if readable:
             return ""
         if nodes - answered:
             return f"too few copies can be reached; no answer from {names(nodes - answered)}"
-        if isinstance(gap := stretch[0], Gap):
+        gap = stretch[0]
+        if isinstance(gap, Gap):
             if gap.start < gap.trimmed_to:
                 raise self._skip(TrimmedError, gap.trimmed_to)
             # After a restart, only the sequencer knows of a trim.

@@ -31,6 +31,7 @@ class _View(msgspec.Struct, frozen=True):
     name: str
     kind: str
     ids: tuple[int, ...]
+    """The first partition of each log: the view's own two, and then those that it reads."""
 
 
 def archive_root(cluster_id: bytes) -> bytes:
@@ -39,7 +40,7 @@ def archive_root(cluster_id: bytes) -> bytes:
 
 
 def may_be_reserved(name: str, names: Container[str]) -> bool:
-    """Tell by the `names` of all logs whether a log can belong to a view. Most logs need no look at any key."""
+    """Tell by the `names` of all logs whether a log can belong to a view. Most logs need no read of any key."""
     return name.endswith(STATE_SUFFIX) or name + STATE_SUFFIX in names
 
 
@@ -64,9 +65,9 @@ class Guard:
 
     def check_removal(self, log: LogSpec, catalog: Catalog) -> None:
         """Check the removal of a log."""
-        if may_be_reserved(log.name, {x.name for x in catalog.logs}):
+        if may_be_reserved(log.name, {other.name for other in catalog.logs}):
             view = self._owner(log)
-            if view and {x.partitions[0].id for x in catalog.logs}.issuperset(view.ids):
+            if view and {other.partitions[0].id for other in catalog.logs}.issuperset(view.ids):
                 raise _refusal(log, view, "it cannot be removed alone")
 
     def check_change(self, old: LogSpec, new: LogSpec) -> None:
@@ -88,19 +89,22 @@ class Guard:
             raise _refusal(old, view, "it must have one partition")
 
     def _check_readers(self, log: LogSpec) -> None:
-        its_id, views = log.partitions[0].id, self._key(b"views/")
+        """Refuse to compact a log that a SQL view reads, or that has an archive."""
+        log_id = log.partitions[0].id
+        views = self._key(b"views/")
         for item in self._client.scan(Range(views, prefix_end(views))):
-            if (view := _decoded(item)) and view.kind == "sql" and its_id in view.ids[2:]:
+            if (view := _decoded(item)) and view.kind == "sql" and log_id in view.ids[2:]:
                 raise ReservedLogError(
                     f"{log.name} cannot be compacted, because the view {view.name} would keep what"
                     f" compaction removes; first run: raftdeck view rm {view.name}"
                 )
-        if self._client.get(self._key(b"tables/%d" % its_id)).item:
+        if self._client.get(self._key(b"tables/%d" % log_id)).item:
             raise ReservedLogError(
                 f"{log.name} cannot be compacted, because its archive would keep what compaction removes"
             )
 
     def _owner(self, log: LogSpec) -> _View | None:
+        """Return the view whose result or state this log stores, if there is one."""
         for name in dict.fromkeys((log.name.removesuffix(STATE_SUFFIX), log.name)):
             view = _decoded(self._client.get(self._key(b"views/" + name.encode())).item)
             if view and log.partitions[0].id in view.ids[:2]:
@@ -112,13 +116,14 @@ class Guard:
 
 
 def _decoded(item: KeyValue | None) -> _View | None:
+    """Decode a view; None if its key is missing or damaged."""
     with contextlib.suppress(msgspec.DecodeError, RecursionError):  # `view ls` reports such a key
         return msgspec.json.decode(item.value, type=_View) if item else None
     return None
 
 
 def _needs_old_records(view: _View, log: LogSpec) -> bool:
-    """The only record of a state or of a group may be old."""
+    """Tell whether a view breaks if this log loses old records. A state log or a compacted result may need any record."""
     return log.name != view.name or log.compact
 
 

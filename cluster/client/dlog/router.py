@@ -24,7 +24,8 @@ class Router:
     """The sequencers, as far as one client knows them. Partitions are given by their ids."""
 
     def __init__(self, loop: Loop, nodes: Callable[[], Collection[int]]) -> None:
-        self.loop, self.nodes = loop, nodes
+        self.loop = loop
+        self.nodes = nodes
         self.sequencers: dict[int, int] = {}
         self.reached: dict[int, int] = {}
         """An offset that each partition has reached."""
@@ -38,7 +39,7 @@ class Router:
         committed: bool = False,
         is_producer: bool = False,
     ) -> Place | Failed:
-        """See `Locate`."""
+        """Return a partition's bounds and the epoch of an offset. The nodes wait briefly for that offset."""
         wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
         reply = await self.ask(Locate(partition, offset, wait_ms, committed, is_producer), deadline)
         assert isinstance(reply, Place | Failed)
@@ -47,8 +48,13 @@ class Router:
         return reply
 
     async def ask(self, request: Request, deadline: int, timeout: int = SECOND) -> Reply:
-        """Repeat a request until it succeeds or the deadline has passed. It must be safe to repeat."""
-        partition, pause, telling = request.partition, MS, None
+        """Send a request to the partition's sequencer, and repeat it until it succeeds or the deadline has passed.
+
+        The request must be safe to repeat. Of several failures, the most informative one is returned.
+        """
+        partition = request.partition
+        backoff = MS
+        best_failure = None
         while True:
             known = self.sequencers.get(partition)
             nodes = self.nodes() if known is None else [known]
@@ -58,17 +64,17 @@ class Router:
                     if not isinstance(reply, Place) or reply.sequencer:
                         self.sequencers[partition] = node
                     return reply
-                if telling is None or reply.problem not in _SAYS_LITTLE:
-                    telling = reply
+                if best_failure is None or reply.problem not in _SAYS_LITTLE:
+                    best_failure = reply
                 self.failed(partition, node, reply)
-            assert telling is not None, "a cluster has nodes"
-            if telling.problem in FINAL or self.loop.now >= deadline:
-                return telling
-            await self.loop.sleep(pause)
-            pause = min(2 * pause, 100 * MS)
+            assert best_failure is not None, "a cluster has nodes"
+            if best_failure.problem in FINAL or self.loop.now >= deadline:
+                return best_failure
+            await self.loop.sleep(backoff)
+            backoff = min(2 * backoff, 100 * MS)
 
     def failed(self, partition: int, node: int, failure: Failed) -> None:
-        """Take note of a failure, and of its redirect."""
+        """Forget a sequencer that has failed a request, and follow its redirect if it gave one."""
         if self.sequencers.get(partition) == node:
             del self.sequencers[partition]
             if failure.leader and failure.problem is not Problem.NOT_READY:
@@ -76,6 +82,6 @@ class Router:
 
 
 def _is_decided(replies: Replies) -> bool:
-    """Tell whether further replies would change nothing."""
+    """Tell whether one reply is a success or a final refusal, so that further replies would change nothing."""
     failures = only(Failed, replies).values()
-    return len(failures) < len(replies) or any(each.problem in FINAL for each in failures)
+    return len(failures) < len(replies) or any(failure.problem in FINAL for failure in failures)

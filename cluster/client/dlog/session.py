@@ -88,7 +88,8 @@ class Session:
 
         With `copy_of`, the map only reads, and only what that node has applied.
         """
-        client, mode = client.allowing_reserved(), None if copy_of is None else LOCAL
+        client = client.allowing_reserved()
+        mode = None if copy_of is None else LOCAL
 
         def submit(subject: Subject) -> LoopFuture[Any]:
             outcome: LoopFuture[Any] = LoopFuture()
@@ -119,6 +120,7 @@ class Session:
             self._thread.join()
 
     def _run(self) -> None:
+        """Run turns on the session's thread until it is closed. Then fail all unfinished work."""
         try:
             self._connections.wait_until_connected(monotonic_ns() + _CONNECT_NS)
             while not self._closed:
@@ -134,7 +136,9 @@ class Session:
                 future.set_exception(IndefiniteError("the client was closed"))
 
     def _turn(self) -> None:
-        connections, loop = self._connections, self._loop
+        """Wait for a reply, new work or a timer, and run the coroutines that can continue."""
+        connections = self._connections
+        loop = self._loop
         ready, lost = connections.wait(loop.next_deadline)
         for node in ready:
             while parts := receive_parts(connections.sockets[node]):
@@ -150,7 +154,8 @@ class Session:
         loop.run(now)
 
     def _receive(self, node: int, parts: Sequence[Buffer]) -> None:
-        if len(parts) == 2:
+        """Pass a node's reply to the loop. A refusal of the connection becomes a `Failed` reply."""
+        if len(parts) == 2:  # a message of the distributed log, and its payload
             number, reply = messages.decode(*parts)
             assert isinstance(reply, Reply)
             self._loop.receive(node, number, reply)
@@ -164,6 +169,7 @@ class Session:
                 self._loop.lost(node)
 
     def _send(self, node: int, number: int, request: Request) -> None:
+        """Send a request of the loop. If that is impossible, fail it at once as unreachable."""
         wrapped = DlogRequest(number, self._cluster_id, messages.encode(number, request))
         self._connections.note_request()
         if not self._connections.send(NodeId(node), encode_dlog_request(wrapped)):

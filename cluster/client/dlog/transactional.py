@@ -59,13 +59,15 @@ class TransactionalProducer(Closing):
         """
         check_type("name", name, str, "a str")
         check_seconds("expire_s", expire_s)
-        self._name, self._expire_ms = name, round(1000 * expire_s)
+        self._name = name
+        self._expire_ms = round(1000 * expire_s)
         self._allows_reserved = allows_reserved
         self._admin = Admin(endpoints, timeout)
         self._run = self._admin.session.run
         self._transactions = self._admin.transactions.owned_by(secrets.token_hex(8))
         self._producers: dict[str, Producer] = {}
-        self._number = self._sent = 0
+        self._number = 0
+        self._sent = 0
         self._has_failed = False
         try:
             self._holder = self._run(self._transactions.start, name, self._expire_ms)
@@ -136,7 +138,8 @@ class TransactionalProducer(Closing):
                 timeout=self._admin.timeout,
                 allows_reserved=self._allows_reserved,
             )
-        producer, records = self._producers[name], list(records)
+        producer = self._producers[name]
+        records = list(records)
         if isinstance(log, LogSpec):
             check_same(producer.writer.log, log)
         producer.writer.producer, producer.writer.epoch = self._holder
@@ -146,6 +149,7 @@ class TransactionalProducer(Closing):
         return receipt
 
     def _begin(self) -> None:
+        """Open the next transaction. After a failed one, take a new epoch first."""
         with _aborting():
             if self._has_failed:  # a new epoch fences the batches that are still on their way
                 self._holder = self._run(
@@ -180,16 +184,24 @@ class TransactionalProducer(Closing):
             return written
 
     def _extend(self, progress: Progress | None = None, partitions: Iterable[int] = ()) -> int:
+        """Begin the transaction, or add offsets and partitions to it. Return its number."""
         extend = self._transactions.extend
         return self._run(extend, self._holder, partitions, progress, number=self._number)
 
     def _end(self, outcome: Marker, added: Collection[int] = (), group: str | None = None) -> None:
-        used = [x for producer in self._producers.values() for x in list(producer.writer.used)]
+        """Commit or abort in all partitions that were used. `added` and `group` must already be in the transaction."""
+        used = [
+            partition
+            for producer in self._producers.values()
+            for partition in list(producer.writer.used)
+        ]
         end = partial(self._transactions.end, number=self._number, added_before=added, group=group)
         self._run(end, self._holder, outcome, used)
 
     def _fail(self, consumer: GroupConsumer | None) -> None:
-        self._number, self._has_failed = 0, True
+        """Forget a failed transaction: drop its pending records, and rewind the consumer."""
+        self._number = 0
+        self._has_failed = True
         self._drop_producers()
         if consumer is not None:
             consumer.rewind()
@@ -202,7 +214,7 @@ class TransactionalProducer(Closing):
 
 @contextlib.contextmanager
 def _aborting() -> Iterator[None]:
-    """Before the decision, every failure is definite: nobody will commit the transaction."""
+    """Turn failures into `AbortedError`. Before the decision they are definite: nobody will commit the transaction."""
     try:
         yield
     except AbortedError, FencedError, LogError:

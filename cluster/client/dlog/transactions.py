@@ -56,7 +56,7 @@ STALE_NS: Final = SECOND
 """A deposed sequencer may still answer, without the newest records. So a record is looked for this long."""
 REMEMBERED_MAX: Final = 4_096
 """States that a coordinator keeps in memory, with about 1 KB each. Beyond that, it reads the oldest again."""
-_LOOKS: Final = 10
+_CONFIRM_ATTEMPTS: Final = 10
 _LOST: Final = "a part of the transaction is no longer in the cluster; was the cluster restored?"
 _KEYS: Final = b"/dlog/transactions/"
 _MARKER: Final = bytes(pack([Record(None, time_ms=1)]))
@@ -96,7 +96,9 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def lifetime_ms(self) -> int:
         """How long after its beginning the transaction expires."""
-        return self.timeout_ms + -(self.began_ms + self.timeout_ms) % (self.sweep_ms or 1)
+        timeout_at_ms = self.began_ms + self.timeout_ms
+        until_sweep_ms = -timeout_at_ms % self.sweep_ms if self.sweep_ms else 0
+        return self.timeout_ms + until_sweep_ms
 
     @property
     def count(self) -> int:
@@ -112,8 +114,12 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def is_at(self, number: int | None) -> bool:
-        """Tell whether the caller's transaction is the newest one. See `extend`."""
-        return number is None or (self.number == number if number else self.phase != "open")
+        """Tell whether the state agrees with the caller's open transaction: its number, 0 for none, None if unknown."""
+        if number is None:
+            return True
+        if number == 0:
+            return self.phase != "open"
+        return self.number == number
 
     def expect(self, number: int | None) -> None:
         """Raise `AbortedError` unless `is_at` holds."""
@@ -145,8 +151,11 @@ class Transactions:
         self, router: Router, shared: Map, timeout_ns: int, *, owner: str = "", linger_ns: int = 0
     ) -> None:
         """A partition has `timeout_ns` to take a marker. The write of `ended` waits for `linger_ns`."""
-        self._router, self._map, self._timeout_ns = router, shared, timeout_ns
-        self._owner, self._linger_ns = owner, linger_ns
+        self._router = router
+        self._map = shared
+        self._timeout_ns = timeout_ns
+        self._owner = owner
+        self._linger_ns = linger_ns
         self._first_seen: dict[int, tuple[int, int]] = {}
         """By producer: an open transaction that began in our future, and when we first saw it (monotonic ns)."""
         self._written: dict[bytes, _Stored] = {}
@@ -164,25 +173,27 @@ class Transactions:
 
     async def state(self, name: str) -> State | None:
         """Return a transactional id. If its transaction has expired, abort that first."""
-        _, state = await self._current(producer_of(name))
+        _, state = await self._load_unexpired(producer_of(name))
         return state if state.name == name else None
 
     async def expire(self, name: str | None = None) -> list[str]:
         """Treat the open transaction of an id, or of all, as timed out. Return the ids that had one."""
         expired = []
-        for each in [x.name for x in await self.states()] if name is None else [name]:
+        names = [state.name for state in await self.states()] if name is None else [name]
+        for transactional_id in names:
+            producer = producer_of(transactional_id)
             while True:
-                revision, state = await self._load(producer := producer_of(each))
-                if state.name != each or state.phase != "open":
+                revision, state = await self._load(producer)
+                if state.name != transactional_id or state.phase != "open":
                     break
                 if await self._time_out(producer, revision, state):
-                    expired.append(each)
+                    expired.append(transactional_id)
                     break
         return expired
 
     def through(self, shared: Map) -> Transactions:
         """Return the same coordinator on another view of the map, such as `Map.fenced`."""
-        return self._with(shared, self._owner, self._linger_ns)
+        return self._variant(shared, self._owner, self._linger_ns)
 
     def fenced(self, guard: Compare, refusal: Callable[[], ClientError]) -> Transactions:
         """Return the same coordinator, whose writes also need a condition. See `Map.fenced`."""
@@ -190,13 +201,15 @@ class Transactions:
 
     def owned_by(self, owner: str, *, linger_ns: int = 0) -> Transactions:
         """Return the same coordinator for one producer. It is fenced once another one has its id."""
-        return self._with(self._map, owner, linger_ns)
+        return self._variant(self._map, owner, linger_ns)
 
-    def _with(self, shared: Map, owner: str, linger_ns: int) -> Transactions:
+    def _variant(self, shared: Map, owner: str, linger_ns: int) -> Transactions:
+        """Return a coordinator with other settings that shares this one's memory of states and markers."""
         same = Transactions(
             self._router, shared, self._timeout_ns, owner=owner, linger_ns=linger_ns
         )
-        same._written, same._marking = self._written, self._marking
+        same._written = self._written
+        same._marking = self._marking
         return same
 
     # ---- for the producer -----------------------------------------------------------------
@@ -217,7 +230,7 @@ class Transactions:
             revision, old = await self._load(producer)
             if old.name not in ("", name):
                 raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
-            if epoch and (epoch not in (old.epoch, old.resumable) or self._has_lost(old)):
+            if epoch and (epoch not in (old.epoch, old.resumable) or self._has_other_owner(old)):
                 raise _fenced(name, epoch, old)
             following = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
             new = replace(old, name=name, epoch=following, resumable=epoch, timeout_ms=timeout_ms)
@@ -227,7 +240,7 @@ class Transactions:
 
     async def forget_outcome(self, holder: Holder) -> None:
         """After `start`: make `end` refuse the outcome of the last holder's transaction."""
-        revision, state = await self._own(holder)
+        revision, state = await self._load_for_holder(holder)
         if state.phase == "ended":
             await self._store(holder.producer, revision, replace(state, outcome=""))
 
@@ -246,7 +259,7 @@ class Transactions:
         """
         added = set(partitions)
         while True:
-            revision, state = self._recall(holder, number) or await self._own(holder)
+            revision, state = self._recall(holder, number) or await self._load_for_holder(holder)
             state.expect(number)
             if state.phase == "ending":
                 await self._finish(holder.producer, revision, state)
@@ -263,16 +276,20 @@ class Transactions:
     async def add_offsets(self, holder: Holder, progress: Progress) -> None:
         """As `extend`, but only if the open transaction has the group already. So it never begins one."""
         while True:
-            revision, state = await self._own(holder)
+            revision, state = await self._load_for_holder(holder)
             if state.phase != "open" or progress.group not in state.offsets:
                 raise LogError(f"{state.name} has no open transaction with {progress.group}")
             if await self._stage(holder.producer, revision, state, progress):
                 return
 
     async def _stage(self, producer: int, revision: int, state: State, progress: Progress) -> bool:
+        """Add a group's offsets to the open transaction. Return False if the state has changed since `revision`.
+
+        Raises `RebalancedError` if the group's generation is over.
+        """
         group = progress.group
         offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
-        if sum(max(1, len(each)) for each in offsets.values()) > OFFSETS_MAX:
+        if sum(max(1, len(staged)) for staged in offsets.values()) > OFFSETS_MAX:
             raise LogError(f"a transaction can commit at most {OFFSETS_MAX} offsets")
         note = Put(key_of(group, f"staged/{producer}"), msgspec.json.encode([*offsets[group]]))
         if await self._store(
@@ -285,7 +302,7 @@ class Transactions:
 
     async def open_in(self, holder: Holder, partition: int) -> int:
         """Return the number of the open transaction, if a partition was added to it; else 0."""
-        _, state = await self._own(holder)
+        _, state = await self._load_for_holder(holder)
         return state.number if state.phase == "open" and partition in state.partitions else 0
 
     async def confirm(self, holder: Holder, number: int, written: Mapping[int, int]) -> None:
@@ -294,21 +311,29 @@ class Transactions:
         `written` has the offset of its last batch in each. Sequence numbers vouch for the batches before.
         """
         deadline = self._router.loop.now + self._timeout_ns
-        last = (self._confirm(x, (*holder, number, at), deadline) for x, at in written.items())
-        await self._map.loop.gather(last)
+        checks = (
+            self._confirm(partition, (*holder, number, offset), deadline)
+            for partition, offset in written.items()
+        )
+        await self._map.loop.gather(checks)
 
     async def _confirm(self, partition: int, batch: tuple[int, ...], deadline: int) -> None:
-        for _ in range(_LOOKS):
+        """Wait until a partition reports the producer's last batch. Raises `AbortedError` if it never does."""
+        for _ in range(_CONFIRM_ATTEMPTS):
             reply = await self._router.ask(ListProducers(partition), deadline)
             if isinstance(reply, Failed):
                 if reply.problem is Problem.REMOVED:
                     return
                 raise NoQuorumDefiniteError(f"a partition does not confirm its records: {reply}")
             assert isinstance(reply, ProducerList)
-            if batch in [(x.producer, x.epoch, x.transaction, x.offset) for x in reply.producers]:
+            newest = [
+                (state.producer, state.epoch, state.transaction, state.offset)
+                for state in reply.producers
+            ]
+            if batch in newest:
                 return
-            self._router.sequencers.pop(partition, None)
-            await self._map.loop.sleep(STALE_NS // _LOOKS)
+            self._router.sequencers.pop(partition, None)  # that sequencer may be deposed
+            await self._map.loop.sleep(STALE_NS // _CONFIRM_ATTEMPTS)
         raise AbortedError(_LOST)
 
     async def end(
@@ -331,15 +356,17 @@ class Transactions:
         while True:
             known = self._recall(holder, number)
             # Only an open transaction leads to a write, which checks our memory.
-            revision, state = (
-                known if known and known[1].phase == "open" else await self._own(holder)
-            )
+            if known is None or known[1].phase != "open":
+                known = await self._load_for_holder(holder)
+            revision, state = known
             state.expect(number)
             if state.phase != "open":
                 if state.outcome != outcome:
                     raise LogError(f"{state.name} has no open transaction to {outcome}")
                 return
-            if set(added_before) - set(state.partitions) or group not in (None, *state.offsets):
+            lacks_partitions = not set(added_before).issubset(state.partitions)
+            lacks_offsets = group is not None and group not in state.offsets
+            if lacks_partitions or lacks_offsets:  # a restore has undone a part of the transaction
                 if await self._decide(holder.producer, revision, state, "abort"):
                     raise AbortedError(_LOST)
                 continue
@@ -351,7 +378,7 @@ class Transactions:
 
     async def settle(self, partition: int, opened: Open) -> bool:
         """Write the marker of a transaction that is open in a partition. False if it is not decided yet."""
-        _, state = await self._looked_up(opened.producer)
+        _, state = await self._load_for_consumer(opened.producer)
         is_newest = state.number == opened.transaction
         if is_newest and state.phase == "open":
             return False
@@ -366,12 +393,17 @@ class Transactions:
 
         Return whether there were any. In that case the offsets are committed already.
         """
-        group, is_committed = progress.group, False
+        group = progress.group
+        is_committed = False
         for producer in await Groups(self._map).stagers(group, progress.offsets):
             while True:
                 revision, state = await self._load(producer)
                 staged = state.offsets.get(group, {})
-                kept = {x: offset for x, offset in staged.items() if x not in progress.offsets}
+                kept = {
+                    partition: offset
+                    for partition, offset in staged.items()
+                    if partition not in progress.offsets
+                }
                 if kept == staged:
                     break
                 # The same write commits the newer offsets, so a failure cannot lose both.
@@ -395,23 +427,25 @@ class Transactions:
         """Return those partitions in which an open transaction may still change the offset of a group."""
         found: set[int] = set()
         for producer, staged in (await Groups(self._map).stagers(group, partitions)).items():
-            if (await self._looked_up(producer))[1].phase == "open":
+            if (await self._load_for_consumer(producer))[1].phase == "open":
                 found |= staged
         return found
 
     # ---- the steps ------------------------------------------------------------------------
 
     async def _load(self, producer: int) -> tuple[int, State]:
+        """Read a producer's state with its revision; revision 0 and an empty state if there is none."""
         item = await self._map.get(_key_of(producer))
         return (item.mod_revision, self._decoded(item)) if item else (0, State())
 
     def _decoded(self, item: KeyValue) -> State:
+        """Decode a stored state. If this coordinator wrote it, return its own copy, which may already be `ended`."""
         known = self._written.get(item.key)
         if known and (known.revision, known.encoded) == (item.mod_revision, item.value):
             return known.state
         return decoded(item, State)
 
-    async def _current(self, producer: int) -> tuple[int, State]:
+    async def _load_unexpired(self, producer: int) -> tuple[int, State]:
         """Load a state. If its transaction has expired, abort that, and fence the producer."""
         while True:
             revision, state = await self._load(producer)
@@ -420,11 +454,16 @@ class Transactions:
             await self._time_out(producer, revision, state)
 
     def _has_expired(self, producer: int, state: State) -> bool:
-        """If the producer's clock is ahead of ours, count from when we first saw its transaction."""
+        """Tell whether a producer's open transaction has outlived its timeout.
+
+        If the producer's clock is ahead of ours, the transaction seems to begin in the future. Its age then counts
+        from when this coordinator first saw it.
+        """
         number, seen = self._first_seen.pop(producer, (0, 0))
         if state.phase != "open":
             return False
-        age_ms, now = self._map.wall_ms() - state.began_ms, self._map.loop.now
+        age_ms = self._map.wall_ms() - state.began_ms
+        now = self._map.loop.now
         if number == state.number or age_ms < 0:
             seen = seen if number == state.number else now
             self._first_seen[producer] = state.number, seen
@@ -432,13 +471,14 @@ class Transactions:
         return age_ms >= state.lifetime_ms
 
     async def _time_out(self, producer: int, revision: int, state: State) -> bool:
+        """Abort an expired transaction, and fence its producer's epoch. Return False if the state has changed."""
         fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)
         return await self._decide(producer, revision, fenced, "abort")
 
-    async def _looked_up(self, producer: int) -> tuple[int, State]:
-        """As `_current`. For a consumer, a failure only means that it must wait."""
+    async def _load_for_consumer(self, producer: int) -> tuple[int, State]:
+        """Load a state, and abort its transaction if it has expired. Failures are definite: a consumer only waits."""
         try:
-            return await self._current(producer)
+            return await self._load_unexpired(producer)
         except LogError:
             raise
         except ClientError as error:
@@ -446,9 +486,10 @@ class Transactions:
                 f"a transaction is open, and its state cannot be read: {error}"
             ) from error
 
-    async def _own(self, holder: Holder) -> tuple[int, State]:
-        revision, state = await self._current(holder.producer)
-        if self._has_lost(state):
+    async def _load_for_holder(self, holder: Holder) -> tuple[int, State]:
+        """Load the holder's state. Raises `FencedError` if it was replaced, `AbortedError` if its transaction expired."""
+        revision, state = await self._load_unexpired(holder.producer)
+        if self._has_other_owner(state):
             raise _fenced(state.name, holder.epoch, state)
         if holder.epoch == state.epoch:
             return revision, state
@@ -459,7 +500,7 @@ class Transactions:
     def _recall(self, holder: Holder, number: int | None) -> tuple[int, State] | None:
         """Return what we have last written, if the holder's next write can build on it. See `extend` for `number`."""
         known = self._written.get(_key_of(holder.producer))
-        if known is None or known.state.epoch != holder.epoch or self._has_lost(known.state):
+        if known is None or known.state.epoch != holder.epoch or self._has_other_owner(known.state):
             return None
         state = known.state
         # The coordinator of a group adds the offsets, so such a state has probably changed.
@@ -467,7 +508,8 @@ class Transactions:
             return None
         return None if self._has_expired(holder.producer, state) else (known.revision, state)
 
-    def _has_lost(self, state: State) -> bool:
+    def _has_other_owner(self, state: State) -> bool:
+        """Tell whether this coordinator serves one producer, and another one has taken the id."""
         return self._owner not in ("", state.owner)
 
     async def _store(
@@ -479,7 +521,8 @@ class Transactions:
         steps: Sequence[Step] = (),
     ) -> int:
         """Write a state if nobody else has since `revision`. Return its revision, or 0."""
-        key, encoded = _key_of(producer), msgspec.json.encode(state)
+        key = _key_of(producer)
+        encoded = msgspec.json.encode(state)
         unchanged = [Compare(key, "mod_revision", "=", revision)]
         known = self._written.pop(key, None)
         if known and known.revision == revision:  # a restore may have given out this revision again
@@ -499,15 +542,15 @@ class Transactions:
         if state.phase == "open":
             for group, offsets in state.offsets.items():
                 steps.append(Delete(key_of(group, f"staged/{producer}")))
-                steps += Progress(group, None, offsets).puts if outcome == "commit" else ()
+                if outcome == "commit":
+                    steps += Progress(group, None, offsets).puts
             state = replace(state, phase="ending", outcome=outcome, offsets={})
         revision = await self._store(producer, revision, state, (), steps)
 
         async def finish() -> None:
             try:
-                with contextlib.suppress(
-                    ClientError
-                ):  # the decision stands; others write the markers
+                # After a failure the decision stands, and other clients write the markers.
+                with contextlib.suppress(ClientError):
                     await self._finish(producer, revision, state)
             finally:
                 self._marking.discard(producer)
@@ -521,23 +564,31 @@ class Transactions:
         return revision > 0
 
     async def _finish(self, producer: int, revision: int, state: State) -> None:
-        marks = (self._mark(x, producer, state.number, state.outcome) for x in state.partitions)
+        """Write the markers of a decided transaction, and then store it as ended, perhaps after lingering."""
+        marks = (
+            self._mark(partition, producer, state.number, state.outcome)
+            for partition in state.partitions
+        )
         await self._map.loop.gather(marks)
-        key, ended = _key_of(producer), replace(state, phase="ended", partitions=())
+        key = _key_of(producer)
+        ended = replace(state, phase="ended", partitions=())
         known = self._written.get(key)
         if self._linger_ns and known and (known.revision, known.state) == (revision, state):
-            known = self._written[key] = known._replace(state=ended)
+            known = known._replace(state=ended)
+            self._written[key] = known
             self._map.loop.spawn(self._store_later(producer, known))
         else:
             await self._store(producer, revision, ended)
 
     async def _store_later(self, producer: int, known: _Stored) -> None:
+        """Store an ended state after the linger time, unless the next transaction has replaced it."""
         await self._map.loop.sleep(self._linger_ns)
         if self._written.get(_key_of(producer)) is known:
             with contextlib.suppress(ClientError):  # the next user of the id finishes it again
                 await self._store(producer, known.revision, known.state)
 
     async def _mark(self, partition: int, producer: int, number: int, marker: Marker) -> None:
+        """Append a transaction's marker to a partition. Raises `MarkerError`, unless the log was removed."""
         origin = Origin(producer, transaction=number, marker=marker)
         request = Append(partition, origin, crc32c(_MARKER), _MARKER)
         reply = await self._router.ask(request, self._router.loop.now + self._timeout_ns)
@@ -555,6 +606,7 @@ def _epoch_at(wall_ms: int) -> int:
 
 
 def _fenced(name: str, epoch: int, state: State) -> FencedError:
+    """Return the error for a producer whose epoch is no longer valid, with the cause."""
     if epoch > state.epoch:
         return FencedError(
             "the cluster was restored from a copy that is older than this producer; create a new producer"

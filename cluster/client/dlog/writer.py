@@ -65,15 +65,15 @@ class Chunk(_Divisible):
     """Places in `records`, and the position of the first of them."""
 
     def results(self) -> list[Position | ClientError]:
-        """Return what has become of each record, after `on_done`."""
-        found = {
-            place: Position(first.partition, first.offset + n)
-            if isinstance(first, Position)
-            else first
-            for places, first in self.outcomes
-            for n, place in enumerate(places)
-        }
-        return [found[place] for place in range(len(found))]
+        """Return the position or the error of each record, after `on_done`."""
+        by_place: dict[int, Position | ClientError] = {}
+        for places, outcome in self.outcomes:
+            if isinstance(outcome, Position):
+                for offset, place in enumerate(places, outcome.offset):
+                    by_place[place] = Position(outcome.partition, offset)
+            else:
+                by_place |= dict.fromkeys(places, outcome)
+        return [by_place[place] for place in range(len(by_place))]
 
 
 class _Piece(NamedTuple):
@@ -83,6 +83,7 @@ class _Piece(NamedTuple):
     places: Sequence[int]
 
     def end(self, outcome: Position | ClientError) -> None:
+        """Record the outcome of these records. The last piece completes the chunk."""
         chunk = self.chunk
         chunk.outcomes.append((self.places, outcome))
         if sum(len(places) for places, _ in chunk.outcomes) == len(chunk.sizes):
@@ -96,7 +97,7 @@ class _Batch(msgspec.Struct):
     """An offset that the partition had reached before the first try."""
     made_ns: int
     answer: Future[Reply] | None = None
-    doubts: int = 0
+    attempts_in_doubt: int = 0
     """Attempts that were not definitely refused."""
 
 
@@ -104,9 +105,13 @@ class LogWriter:
     """Writes to one log. `producer` is a unique number; with 0, a retry may write a batch twice."""
 
     def __init__(self, router: Router, log: LogSpec, producer: int) -> None:
-        self.router, self.log, self.producer = router, log, producer
-        self.epoch = self.transaction = 0
-        """See `Origin`. Set `epoch` before the first record, and `transaction` while none is on its way."""
+        self.router = router
+        self.log = log
+        self.producer = producer
+        self.epoch = 0
+        """See `Origin`. Set it before the first record."""
+        self.transaction = 0
+        """See `Origin`. Set it while no record is in flight."""
         self.used: set[int] = set()
         """The ids of the partitions to which it has sent a batch. The owner may clear it."""
         self.written: dict[int, int] = {}
@@ -127,18 +132,27 @@ class LogWriter:
             self._held.append(piece)
 
     def _route(self, piece: _Piece) -> None:
+        """Pass records to the pipelines of their partitions: the chosen one, or by the hashes of their keys."""
         chunk = piece.chunk
-        ranges = sorted((x.low, n) for n, x in enumerate(self.log.partitions) if not x.closed)
-        any_one = ranges[next(self._turns) % len(ranges)][1]
+        ranges = sorted(
+            (partition.low, number)
+            for number, partition in enumerate(self.log.partitions)
+            if not partition.closed
+        )
+        _, round_robin = ranges[next(self._turns) % len(ranges)]
         if chunk.partition is not None or len(ranges) == 1:
-            self._pipeline(any_one if chunk.partition is None else chunk.partition).add(piece)
+            self._pipeline(round_robin if chunk.partition is None else chunk.partition).add(piece)
             return
-        lows, shares = [low for low, _ in ranges], dict[int, list[int]]()
+        lows = [low for low, _ in ranges]
+        places_by_partition: dict[int, list[int]] = {}
         for place in piece.places:
             key = chunk.records[place].key
-            number = any_one if key is None else ranges[bisect_right(lows, crc32c(key)) - 1][1]
-            shares.setdefault(number, []).append(place)
-        for number, places in shares.items():
+            if key is None:
+                number = round_robin
+            else:
+                _, number = ranges[bisect_right(lows, crc32c(key)) - 1]
+            places_by_partition.setdefault(number, []).append(place)
+        for number, places in places_by_partition.items():
             self._pipeline(number).add(_Piece(chunk, places))
 
     def _pipeline(self, number: int) -> _Pipeline:
@@ -156,30 +170,46 @@ class LogWriter:
             self.router.loop.spawn(self._route_again())
 
     async def _route_again(self) -> None:
+        """Route the returned and the held records once the closed partitions are idle. So each key keeps its order."""
+
         def are_empty() -> bool:
-            closed = (x for n, x in self._pipelines.items() if self.log.partitions[n].closed)
+            closed = (
+                pipeline
+                for number, pipeline in self._pipelines.items()
+                if self.log.partitions[number].closed
+            )
             return not any(pipeline.is_busy for pipeline in closed)
 
         await self.router.loop.until(are_empty, self.idle)
-        pieces, self._returned, self._held = [*self._returned, *(self._held or ())], [], None
+        pieces = [*self._returned, *(self._held or ())]
+        self._returned = []
+        self._held = None
         for piece in pieces:
             self._route(piece)
 
 
 class _Pipeline:
+    """Sends the records of one partition in order, with up to `BATCHES_KEPT` batches in flight."""
+
     def __init__(self, writer: LogWriter, number: int) -> None:
         self.is_busy = False
-        self._writer, self._router, self._loop = writer, writer.router, writer.router.loop
-        self._number, self._id = number, writer.log.partitions[number].id
+        self._writer = writer
+        self._router = writer.router
+        self._loop = writer.router.loop
+        self._number = number
+        self._id = writer.log.partitions[number].id
         self._origin = Origin(writer.producer, writer.epoch)
         self._waiting: deque[_Piece] = deque()
         self._batches: deque[_Batch] = deque()
         self._changed = Signal()
         self._is_slow = False
-        self._fastest_ns = self._next_at = 0
-        """The shortest time of an answer, and when another batch may join those in flight."""
+        self._fastest_ns = 0
+        """The shortest time of an answer so far."""
+        self._next_at = 0
+        """When another batch may join those in flight."""
 
     def add(self, piece: _Piece) -> None:
+        """Queue records, and start the sending coroutine if it is not running."""
         self._waiting.append(piece)
         self._changed.fire()
         if not self.is_busy:
@@ -188,23 +218,31 @@ class _Pipeline:
 
     @property
     def _deadline(self) -> int:
-        return (self._batches[0].pieces if self._batches else self._waiting)[0].chunk.deadline
+        """The deadline of the oldest record."""
+        oldest = self._batches[0].pieces[0] if self._batches else self._waiting[0]
+        return oldest.chunk.deadline
 
     async def _run(self) -> None:
-        timeouts, pause, failed_at = growing_timeouts(SECOND), MS, None
+        """Find the sequencer and stream batches to it, with retries, until the pipeline is empty."""
+        timeouts = growing_timeouts(SECOND)
+        backoff = MS
+        failed_batch = None
         while self._batches or self._waiting:
-            node, failure = self._router.sequencers.get(self._id), None
+            node = self._router.sequencers.get(self._id)
+            failure = None
             if node is None:
                 place = await self._router.locate(self._id, None, self._deadline, is_producer=True)
                 failure = place if isinstance(place, Failed) else None
             elif failure := await self._stream(node, next(timeouts)):
                 self._router.failed(self._id, node, failure)
-                if failed_at is not self._batches[0]:
-                    timeouts, pause, failed_at = growing_timeouts(SECOND), MS, self._batches[0]
+                if failed_batch is not self._batches[0]:  # progress resets the backoff
+                    timeouts = growing_timeouts(SECOND)
+                    backoff = MS
+                    failed_batch = self._batches[0]
             if failure is not None:
-                await self._react(failure)
-                await self._loop.sleep(pause)
-                pause = min(2 * pause, 100 * MS)
+                await self._handle_failure(failure)
+                await self._loop.sleep(backoff)
+                backoff = min(2 * backoff, 100 * MS)
         self.is_busy = False
         self._writer.idle.fire()
 
@@ -224,34 +262,37 @@ class _Pipeline:
             self._send(node, batch, timeout)
         while batches or self._waiting:
             while may_send():
-                batches.append(self._gather())
-                self._send(node, batches[-1], timeout)
-                if (
-                    self._fastest_ns > SLOW_NS
-                    and not self._waiting
-                    and len(batches[-1].request.payload) < _SPACED_BYTES_MAX
-                ):
+                batch = self._next_batch()
+                batches.append(batch)
+                self._send(node, batch, timeout)
+                is_distant = self._fastest_ns > SLOW_NS
+                is_small = len(batch.request.payload) < _SPACED_BYTES_MAX
+                if is_distant and is_small and not self._waiting:
                     self._hold_next(self._fastest_ns // BATCHES_KEPT)
             await self._loop.until(lambda: may_send() or oldest_answer(), self._changed)
             reply = oldest_answer()
             if isinstance(reply, Failed):
                 return reply
             if isinstance(reply, Done):
-                offset = self._router.reached[self._id] = reply.offset
-                self._writer.written[self._id] = offset
-                took = self._loop.now - batches[0].made_ns + 1
-                self._is_slow, self._fastest_ns = (
-                    took > SLOW_NS,
-                    min(took, self._fastest_ns or took),
-                )
-                if not self._is_slow:
-                    self._next_at = 0
-                for piece in batches.popleft().pieces:
-                    piece.end(Position(self._number, offset))
-                    offset += len(piece.places)
+                self._acknowledge_oldest(reply.offset)
         return None
 
+    def _acknowledge_oldest(self, offset: int) -> None:
+        """Complete the oldest batch, which the log has stored at `offset`, and record its latency."""
+        batch = self._batches.popleft()
+        self._router.reached[self._id] = offset
+        self._writer.written[self._id] = offset
+        latency_ns = self._loop.now - batch.made_ns + 1  # never 0, which means "not measured"
+        self._fastest_ns = min(latency_ns, self._fastest_ns or latency_ns)
+        self._is_slow = latency_ns > SLOW_NS
+        if not self._is_slow:
+            self._next_at = 0
+        for piece in batch.pieces:
+            piece.end(Position(self._number, offset))
+            offset += len(piece.places)
+
     def _hold_next(self, time: int) -> None:
+        """Delay the next batch by `time`, while others are in flight."""
         self._next_at = self._loop.now + time
         self._loop.sleep(time).then(lambda _: self._changed.fire())
 
@@ -265,19 +306,24 @@ class _Pipeline:
         return max(SHARE_BYTES_MIN, size // BATCHES_KEPT)
 
     def _cut_first(self, size: int) -> Sequence[int]:
-        """End the first waiting piece with the record that reaches `size`. Return its places."""
+        """Split the first waiting piece after the record that reaches `size`. Return the places of the first part."""
         chunk, places = self._waiting.popleft()
         cut = 1 + bisect_left([*accumulate(map(chunk.sizes.__getitem__, places))], size)
-        self._waiting.extendleft(_Piece(chunk, x) for x in (places[cut:], places[:cut]) if x)
+        self._waiting.extendleft(
+            _Piece(chunk, part) for part in (places[cut:], places[:cut]) if part
+        )
         return places[:cut]
 
-    def _gather(self) -> _Batch:
-        pieces, records, size = list[_Piece](), list[Record](), 0
-        enough = self._share_bytes() if self._is_slow else BATCH_BYTES
-        while self._waiting and size < enough:
+    def _next_batch(self) -> _Batch:
+        """Pack waiting records into a batch with the next sequence number. While answers are slow, it is smaller."""
+        pieces = list[_Piece]()
+        records = list[Record]()
+        size = 0
+        target_bytes = self._share_bytes() if self._is_slow else BATCH_BYTES
+        while self._waiting and size < target_bytes:
             chunk, places = self._waiting[0]
-            if chunk.is_divisible and enough < BATCH_BYTES:
-                places = self._cut_first(enough - size)
+            if chunk.is_divisible and target_bytes < BATCH_BYTES:
+                places = self._cut_first(target_bytes - size)
             is_whole = len(places) == len(chunk.records)
             size += sum(chunk.sizes if is_whole else map(chunk.sizes.__getitem__, places))
             if pieces and size > BATCH_BYTES:
@@ -296,44 +342,62 @@ class _Pipeline:
         )
 
     def _send(self, node: int, batch: _Batch, timeout: int) -> None:
+        """Send one attempt of a batch. It counts as in doubt unless the sequencer definitely refuses it."""
+
         def answered(reply: Reply) -> None:
-            batch.doubts -= isinstance(reply, Failed) and reply.problem.is_definite
+            if isinstance(reply, Failed) and reply.problem.is_definite:
+                batch.attempts_in_doubt -= 1
             self._changed.fire()
 
         request = (
-            replace(batch.request, tried_from=batch.reached) if batch.doubts else batch.request
+            replace(batch.request, tried_from=batch.reached)
+            if batch.attempts_in_doubt
+            else batch.request
         )
-        batch.doubts += 1
+        batch.attempts_in_doubt += 1
         batch.answer = self._loop.ask(node, request, timeout)
         batch.answer.then(answered)
 
-    async def _react(self, failure: Failed) -> None:
-        """Decide what follows a failure of the oldest batch. Mostly the pipeline just tries again."""
+    async def _handle_failure(self, failure: Failed) -> None:
+        """Reroute, restart or fail the records after a failure of the oldest batch. If it is transient, keep them."""
         if failure.log is not None and failure.log.partitions[self._number].closed:
-            left = self._empty()
-            for piece, in_doubt in left:
-                if piece.chunk.partition is not None:
-                    # With a producer id, the ended partition would have recognised the batch.
-                    is_unknown = in_doubt and not self._writer.producer
-                    piece.end(error_of(failure, self._number, in_doubt=is_unknown))
-            keyed = [piece for piece, _ in left if piece.chunk.partition is None]
-            self._writer.take_back(keyed, failure.log)
+            self._leave_closed_partition(failure, failure.log)
             return
         is_forgotten = failure.problem in (Problem.UNKNOWN_PRODUCER, Problem.OUT_OF_ORDER)
-        if is_forgotten or failure.problem in FINAL or self._loop.now >= self._deadline:
-            for batch in self._batches:
-                if batch.answer is not None:
-                    await batch.answer
-            left = self._empty()
-            if is_forgotten and not self._writer.transaction and not any(x for _, x in left):
-                self._waiting += (piece for piece, _ in left)
-                return
-            for piece, in_doubt in left:
-                piece.end(error_of(failure, self._number, in_doubt=in_doubt))
+        if not (is_forgotten or failure.problem in FINAL or self._loop.now >= self._deadline):
+            return
+        for batch in self._batches:  # a refusal that is still on its way may remove a doubt
+            if batch.answer is not None:
+                await batch.answer
+        left = self._take_all()
+        any_in_doubt = any(in_doubt for _, in_doubt in left)
+        if is_forgotten and not self._writer.transaction and not any_in_doubt:
+            self._waiting += (piece for piece, _ in left)  # send them again, in the new epoch
+            return
+        for piece, in_doubt in left:
+            piece.end(error_of(failure, self._number, in_doubt=in_doubt))
 
-    def _empty(self) -> list[tuple[_Piece, bool]]:
-        """Take all records out, and say which may be in the log. A new epoch fences late batches."""
-        left = [(piece, batch.doubts > 0) for batch in self._batches for piece in batch.pieces]
+    def _leave_closed_partition(self, failure: Failed, log: LogSpec) -> None:
+        """After a split or a merge, fail the records that name this partition, and reroute the others."""
+        left = self._take_all()
+        for piece, in_doubt in left:
+            if piece.chunk.partition is not None:
+                # With a producer id, the ended partition would have recognised the batch.
+                is_unknown = in_doubt and not self._writer.producer
+                piece.end(error_of(failure, self._number, in_doubt=is_unknown))
+        keyed = [piece for piece, _ in left if piece.chunk.partition is None]
+        self._writer.take_back(keyed, log)
+
+    def _take_all(self) -> list[tuple[_Piece, bool]]:
+        """Remove all records, and return each piece with whether it may be in the log.
+
+        The pipeline then uses a new producer epoch, which fences the batches that arrive late.
+        """
+        left = [
+            (piece, batch.attempts_in_doubt > 0)
+            for batch in self._batches
+            for piece in batch.pieces
+        ]
         left += ((piece, False) for piece in self._waiting)
         self._batches.clear()
         self._waiting.clear()

@@ -70,7 +70,8 @@ class Percolator(Closing):
             client = stack.enter_context(Client(endpoints, timeout))
             self._session = Session(endpoints)
             stack.callback(self._session.close)
-            self._map, self._ttl_ms = self._session.map_of(client), ttl_ms
+            self._map = self._session.map_of(client)
+            self._ttl_ms = ttl_ms
             self._timestamps = Timestamps(
                 self._map, timestamps, secrets.randbits(10), skew_ms, on_switch=_warn_of_switch
             )

@@ -61,10 +61,13 @@ class Timestamps:
         """
         if source not in SOURCES or skew_ms < 0:
             raise ValueError(f"the source must be one of {SOURCES}, and the skew at least 0")
-        self.source, self._on_switch = source, on_switch
+        self.source = source
+        self._on_switch = on_switch
         self.marks_reads = source in ("max-ts", "hlc")
         self._follows = source == "hlc"
-        self._map, self._skew_ms, self._seen_ms = shared, skew_ms, 0
+        self._map = shared
+        self._skew_ms = skew_ms
+        self._seen_ms = 0
         self._ids = Snowflake(worker, _NoMark(), lambda: max(shared.wall_ms(), self._seen_ms))
 
     def is_far_ahead(self, timestamp: int, of: int) -> bool:
@@ -78,7 +81,8 @@ class Timestamps:
             if not self._follows:
                 self._on_switch(_time_ms(timestamp) - self._map.wall_ms())
             # Our clock will be wrong too. Marked reads keep our snapshots safe from the other writers.
-            self._follows = self.marks_reads = True
+            self._follows = True
+            self.marks_reads = True
         if self._follows:
             self._seen_ms = max(self._seen_ms, _time_ms(timestamp) + 1)
 

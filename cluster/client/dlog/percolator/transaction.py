@@ -9,7 +9,7 @@ atomic step is a compare-and-set of one row. A transaction
 4. replaces the primary's lock by a version. This is the commit;
 5. does the same with the other locks.
 
-Whoever meets a lock looks at its primary. If that has committed, it completes step 5. If the lock's time to
+Whoever meets a lock checks its primary. If that has committed, it completes step 5. If the lock's time to
 live is over, it rolls the transaction back. A rollback record then refuses a prewrite that comes late.
 """
 
@@ -83,7 +83,10 @@ class Row(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def commit_of(self, transaction: int) -> int | None:
         """Return when a transaction has committed here."""
-        return next((x.commit for x in self.versions if x.transaction == transaction), None)
+        return next(
+            (version.commit for version in self.versions if version.transaction == transaction),
+            None,
+        )
 
     def lock_of(self, transaction: int) -> Lock | None:
         """Return the lock, if a transaction has it."""
@@ -113,9 +116,13 @@ class Transaction:
         self, shared: Map, timestamps: Timestamps, number: int, ttl_ms: int = TTL_MS
     ) -> None:
         """`number` must be unique. Others may roll the transaction back `ttl_ms` after its first lock."""
-        self._map, self._timestamps, self._id, self._ttl_ms = shared, timestamps, number, ttl_ms
+        self._map = shared
+        self._timestamps = timestamps
+        self._id = number
+        self._ttl_ms = ttl_ms
         self._prefix = f"/percolator/{timestamps.source}/".encode()
-        self._start = self._reads = 0
+        self._start = 0
+        self._reads = 0
         self._writes: dict[bytes, bytes | None] = {}
 
     async def begin(self) -> None:
@@ -134,7 +141,8 @@ class Transaction:
         _check(key, None)
         if key in self._writes:
             return self._writes[key]
-        pause, self._reads = MS, self._reads + 1
+        pause = MS
+        self._reads = self._reads + 1
         while True:
             item, row = await self._load(key)
             if self._reads == 1 and self._timestamps.is_far_ahead(row.newest, self._start):
@@ -161,7 +169,8 @@ class Transaction:
         """Write all keys or none. After `IndefiniteError` it may have committed."""
         if not self._writes:
             return
-        (primary, *others), gather = sorted(self._writes), self._map.loop.gather
+        primary, *others = sorted(self._writes)
+        gather = self._map.loop.gather
         expires_ms = self._map.wall_ms() + self._ttl_ms
 
         def lock(key: bytes) -> Lock:
@@ -202,13 +211,13 @@ class Transaction:
                 raise AbortedError(f"another transaction has written {key!r} since this one began")
             if self._start <= row.floor or (self._start, self._id) in row.rollbacks:
                 raise AbortedError("another transaction has rolled it back")
-            # A version of a primary is the only proof of its commit. So its other locks go first.
+            # The oldest versions are dropped below. A version of a primary is the only proof of its
+            # commit, so first commit the other locks of that transaction.
             for old in row.versions[: 1 - KEPT]:
                 for other in old.others:
                     await self._unlock(other, old.transaction, old.commit)
-            if await self._swap(
-                key, item, replace(row, lock=lock, versions=row.versions[1 - KEPT :])
-            ):
+            locked = replace(row, lock=lock, versions=row.versions[1 - KEPT :])
+            if await self._swap(key, item, locked):
                 return row.read
 
     async def _resolve(self, key: bytes, lock: Lock) -> bool:
@@ -227,7 +236,8 @@ class Transaction:
 
     async def _outwait(self, key: bytes, lock: Lock) -> bool:
         """Time a lock ourselves if its owner's clock is far ahead. Tell whether it has outlived its time to live."""
-        loop, ttl_ms = self._map.loop, lock.ttl_ms or self._ttl_ms
+        loop = self._map.loop
+        ttl_ms = lock.ttl_ms or self._ttl_ms
         if lock.expires_ms - ttl_ms <= self._map.wall_ms() + AHEAD_MS_MAX:
             return False
         deadline = loop.now + ttl_ms * MS
@@ -238,6 +248,8 @@ class Transaction:
         return False
 
     async def _unlock(self, key: bytes, transaction: int, commit: int | None) -> None:
+        """Replace a transaction's lock on a key by a version at `commit`, or roll it back if `commit` is None."""
+
         def unlocked(row: Row) -> Row:
             if commit is not None:
                 return row.committed(transaction, commit)
@@ -247,6 +259,7 @@ class Transaction:
         await self._update(key, unlocked)
 
     async def _update(self, key: bytes, change: Callable[[Row], Row]) -> Row:
+        """Apply a change to a row by compare-and-set, with retries. Return the resulting row."""
         while True:
             item, row = await self._load(key)
             changed = change(row)
@@ -254,16 +267,19 @@ class Transaction:
                 return changed
 
     async def _load(self, key: bytes) -> tuple[KeyValue | None, Row]:
+        """Read a row with its stored item, and show its timestamps to this client's source."""
         item = await self._map.get(self._prefix + key)
         row = decoded(item, Row) if item else Row()
         self._timestamps.see(max(row.newest, row.read, row.floor))
         return item, row
 
     async def _swap(self, key: bytes, item: KeyValue | None, row: Row) -> bool:
+        """Write a row if its key still has the value of `item`."""
         return await self._map.swap(self._prefix + key, item, msgspec.json.encode(row))
 
 
 def _check(key: object, value: object) -> None:
+    """Raise TypeError or `LogError` for a key or value of the wrong type or size."""
     if not isinstance(key, bytes) or not isinstance(value, bytes | None):
         raise TypeError("a key must be bytes, and a value bytes or None")
     if len(key) > KEY_BYTES_MAX or len(value or b"") > VALUE_BYTES_MAX:
