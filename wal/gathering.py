@@ -6,7 +6,7 @@ Each entry of a batch is one write, and so is any other record. An atomic append
 from __future__ import annotations
 
 from wal.policy import SyncPolicy
-from wal.reserve import Queue
+from wal.record_queue import Queue
 
 
 def first_group(queue: Queue, writes_max: int) -> tuple[int, bool]:

@@ -126,7 +126,7 @@ class Job:
     syncs: int = 1
     """How many of the operations make the content of a segment durable."""
     alone: bool = False
-    """Whether no other job may be under way at the same time, because this one releases a segment."""
+    """Whether no other job may be under way at the same time, because this one prepares or frees space."""
 
 
 @dataclass(slots=True)
@@ -152,6 +152,15 @@ class Head:
         """Position behind the last frame."""
         # This is `position_at` without a call, because it is used per job.
         return self.number << 32 | self.offset
+
+    def move_to_segment(self, number: int, uid: int, *, filled_to: int) -> None:
+        """Move to the start of a new segment, whose file already has `filled_to` bytes."""
+        self.number = number
+        self.uid = uid
+        self.offset = 0
+        self.filled_to = filled_to
+        self.dropped_to = 0
+        self.dirty = 0
 
     def add_frame(self, record: Record, buffers: list[Buffer]) -> None:
         """Add the frame of a record to `buffers`, and move behind it."""

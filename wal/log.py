@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
@@ -26,7 +25,6 @@ from typing import Final
 import msgspec
 
 from wal.arguments import as_number, as_path, as_unsigned, check_filesystem, wrong_type
-from wal.checksum import crc32c
 from wal.committer import NODE_REMEDY, Committer, CommitterState
 from wal.deleter import Deleter
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
@@ -39,16 +37,12 @@ from wal.errors import (
     WalError,
     is_no_space,
 )
-from wal.filesystem import Filesystem, Lock, ReadFile, Space, TunableFilesystem
+from wal.filesystem import Filesystem, Lock, Space, TunableFilesystem
 from wal.frame import (
-    FRAME_BYTES_MIN,
-    HEADER_BYTES,
-    PREFIX_BYTES,
     Kind,
     Record,
     RecordHeader,
     batch_of_bytes,
-    decode_prefix,
     record_of,
     release_record,
 )
@@ -80,9 +74,7 @@ from wal.segment import (
     spare_number,
 )
 from wal.segment_io import SegmentIO
-
-READERS_MAX: Final = 16
-"""Segments that stay open for reading: 1 GiB of entries for slow followers, at 64 MiB each."""
+from wal.segment_reader import SegmentReader
 
 MakeDriver = Callable[[JobRunner, OnComplete], Driver]
 
@@ -188,7 +180,7 @@ class Log:
         """Start the driver. Use `Log.open`."""
         options = options or OpenOptions()
         self.directory = directory
-        self.identity = runner.committer.identity
+        self.identity = runner.committer.chain.identity
         """The owner of the log."""
         self.on_complete: OnComplete = _nobody
         """Called with completed (or failed) handles that have a context, on the driver's thread.
@@ -199,7 +191,7 @@ class Log:
         self._lock = lock
         self._runner = runner
         self._committer = runner.committer
-        self._readers: OrderedDict[int, ReadFile] = OrderedDict()
+        self._reader = SegmentReader(fs, directory, runner.io.deleter)
         self._closed = False
         self._missing = missing
         self._saves_reserve = options.saves_reserve
@@ -271,7 +263,7 @@ class Log:
 
     def next_index(self, group: int) -> int:
         """Return the index at which the next batch of a group must begin."""
-        return self._committer.next_index(as_unsigned("group", group, 32))
+        return self._committer.queue.next_index(as_unsigned("group", group, 32))
 
     def append_as_one(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """As `append`, but the policy counts the records as one write. A crash may still keep only the first."""
@@ -291,9 +283,11 @@ class Log:
         The arguments are not checked, so this is for `wal.plain`.
         """
         committer = self._committer
-        first = committer.next_index(group)  # a counter of the caller could fall behind at a Ctrl-C
+        first = committer.queue.next_index(
+            group
+        )  # a counter of the caller could fall behind at a Ctrl-C
         batch = batch_of_bytes(group, term, first, entries)
-        queued = committer.queued_bytes
+        queued = committer.queue.queued_bytes
         if queued and queued + len(batch.body) > committer.policy.queue_bytes_max:
             return None
         return self._driver.submit(partial(committer.insist, (batch,), None)), first
@@ -305,11 +299,11 @@ class Log:
         """
 
         def submit() -> AppendHandle:
-            queued = self._committer.queued_bytes
+            queued = self._committer.queue.queued_bytes
             try:
                 return self._committer.insist(records, None)
             finally:
-                if self._committer.queued_bytes > queued:
+                if self._committer.queue.queued_bytes > queued:
                     on_queued()
 
         return self._driver.submit(submit)
@@ -378,7 +372,7 @@ class Log:
         When this is durable, it frees segments. It is accepted even if the queue is full, because it
         frees space. Raises ValueError if `index` is inside a batch.
         """
-        self._close_released()
+        self._reader.close_before(self._committer.head.oldest)
         records = [release_record(group, index, term)]
         return self._driver.submit(lambda: self._committer.insist(records, OWN_RECORD))
 
@@ -395,7 +389,9 @@ class Log:
         if not isinstance(ref, BatchRef):
             raise wrong_type("ref", "a BatchRef", ref)
         try:
-            return self._read(group, ref)
+            self._reader.close_before(self._committer.head.oldest)
+            self._check_readable(ref)
+            return self._reader.read(group, ref)
         except (FrameError, FileNotFoundError) as error:
             # The thread may have released the segment meanwhile.
             self._check_readable(ref)
@@ -409,22 +405,6 @@ class Log:
                 str(error),
                 cause=error if isinstance(error, FrameError) else None,
             ) from None
-
-    def _read(self, group: int, ref: BatchRef) -> Record:
-        self._close_released()
-        self._check_readable(ref)
-        number, offset = number_of_position(ref.position), offset_of_position(ref.position)
-        view = memoryview(self._reader(number).pread(FRAME_BYTES_MIN + ref.size, offset))
-        decode_prefix(view[:FRAME_BYTES_MIN])
-        header = RecordHeader.unpack(view[PREFIX_BYTES:FRAME_BYTES_MIN])
-        found = (header.group, header.term, header.base_index, header.payload_len)
-        if header.kind is not Kind.BATCH or found != (group, ref.term, ref.base_index, ref.size):
-            raise FrameError("a different record is stored at this position")
-        body = view[FRAME_BYTES_MIN:]
-        computed = crc32c(body)
-        if computed != header.payload_crc:
-            raise FrameError("body CRC mismatch", header.payload_crc, computed)
-        return Record(bytes(view[PREFIX_BYTES : PREFIX_BYTES + HEADER_BYTES]), body)
 
     def _check_readable(self, ref: BatchRef) -> None:
         if self._closed:
@@ -475,7 +455,7 @@ class Log:
     @property
     def older_bytes(self) -> int:
         """Size of the files of all segments before the current one."""
-        return sum(self._committer.segment_sizes.copy().values())
+        return sum(self._committer.chain.sizes.copy().values())
 
     @property
     def head_number(self) -> int:
@@ -505,15 +485,15 @@ class Log:
     @property
     def queued_bytes(self) -> int:
         """Bytes that were submitted and are not durable yet."""
-        return self._committer.queued_bytes
+        return self._committer.queue.queued_bytes
 
     def look_at_disk(self, *, working_bytes: int = 0) -> Space:
         """Return the free space of the disk, and use smaller segments at once if it is little.
 
         Call this often. `open` calls it once. `working_bytes`: see `Space.room_beside`.
         """
-        if self._readers:
-            self._close_released()
+        if self._reader.open_files:
+            self._reader.close_before(self._committer.head.oldest)
         space = self._fs.space(self.directory)
         self._committer.pool.fit(space.room_beside(working_bytes))
         return space
@@ -533,7 +513,7 @@ class Log:
             frames=runner.frames,
             entries=runner.entries,
             bytes_written=runner.bytes_written,
-            queued_bytes=committer.queued_bytes,
+            queued_bytes=committer.queue.queued_bytes,
             segments=head.number - head.oldest + 1 if head.number else 0,
             spares=len(committer.pool),
             head=head.position,
@@ -542,9 +522,9 @@ class Log:
             sync_p99_ns=most,
             sync_ns=runner.sync_ns,
             disk_full=self.disk_full,
-            segments_released=committer.segments_released,
-            segments_recycled=committer.segments_recycled,
-            bytes_copied=committer.bytes_copied,
+            segments_released=committer.chain.released,
+            segments_recycled=committer.chain.recycled,
+            bytes_copied=committer.builder.bytes_copied,
             sync_entries=_trimmed(runner.sync_entries),
             sync_latency_us=_trimmed(runner.sync_latency_us),
             missing=self._missing,
@@ -607,9 +587,7 @@ class Log:
                 handle.wake_waiter()
             if victims:
                 self._completed(victims)
-            for file in self._readers.values():
-                file.close()
-            self._readers.clear()
+            self._reader.close()
             if deleter := self._runner.io.deleter:
                 deleter.close()  # the next owner of the directory may reuse a spare file
         finally:
@@ -623,27 +601,6 @@ class Log:
                 told.append(handle)
         if told:
             self.on_complete(told)
-
-    def _close_released(self) -> None:
-        """Close the files of released segments, because an open file keeps its blocks."""
-        oldest = self._committer.head.oldest
-        for number in [each for each in self._readers if each < oldest]:
-            if deleter := self._runner.io.deleter:
-                # The last close of a deleted file is the slow step.
-                deleter.start(self._readers.pop(number))
-            else:
-                self._readers.pop(number).close()
-
-    def _reader(self, number: int) -> ReadFile:
-        file = self._readers.get(number)
-        if file is None:
-            file = self._fs.open_read(f"{self.directory}/{segment_name(number)}")
-            self._readers[number] = file
-            if len(self._readers) > READERS_MAX:
-                self._readers.popitem(last=False)[1].close()
-        else:
-            self._readers.move_to_end(number)
-        return file
 
 
 def _check_opening(fs: Filesystem, identity: LogIdentity, options: OpenOptions) -> None:

@@ -18,17 +18,17 @@ segment ends early, because the current segment is never released; its successor
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wal.frame import Fields, Kind, Record, frame_size
+from wal.frame import Kind, frame_size
 from wal.group_log import GroupLog
-from wal.job import AppendHandle, Head
+from wal.job import Head
 from wal.operations import Create, Operation, ZeroFill
 from wal.policy import SyncPolicy
 from wal.pool import Spare, SparePool
 from wal.preallocation import preparation
+from wal.record_queue import Queue
 from wal.segment import checkpoint_bytes, spare_name
 
 LONG_BYTES: Final = 4 << 20
@@ -38,9 +38,6 @@ _RELEASES_SHARE: Final = 512
 _RELEASES_BYTES_MIN: Final = 512
 _CRAMPED_SHARE: Final = 32
 """In a cramped log, a batch that begins a segment leaves this part of the reserve, instead of half."""
-
-Queued = tuple[Record, Fields, AppendHandle]
-Queue = deque[Queued]
 
 
 class Reserve:

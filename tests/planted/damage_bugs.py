@@ -14,7 +14,7 @@ from node import identity as identity_module
 from node.identity import recognise
 from node.storage import snapshots as snapshots_module
 from node.storage.snapshots import SnapshotStore
-from wal import SegmentIO
+from wal import SegmentIO, segment_reader
 from wal import log as log_module
 from wal import recovery as recovery_module
 from wal.errors import is_no_space
@@ -34,7 +34,7 @@ def batches_read_back_unchecked() -> AbstractContextManager[object]:
 
         __hash__ = int.__hash__
 
-    return patch.object(log_module, "crc32c", lambda body: Anything())
+    return patch.object(segment_reader, "crc32c", lambda body: Anything())
 
 
 def corruption_taken_for_a_torn_tail() -> AbstractContextManager[object]:

@@ -20,6 +20,7 @@ from wal.committer import Committer
 from wal.frame import Kind, fields_of
 from wal.group_log import GroupLog
 from wal.job import AppendHandle, Job
+from wal.job_builder import JobBuilder
 from wal.operations import Operation, SyncDir, Unlink
 from wal.segment import GroupCheckpoint
 
@@ -28,23 +29,23 @@ Planted = Callable[[], AbstractContextManager[object]]
 
 def release_before_the_checkpoint() -> AbstractContextManager[object]:
     """The write that makes old segments unneeded gives them back before it is synced."""
-    original = Committer._build
+    original = JobBuilder.build
 
-    def planted(self: Committer) -> Job:
+    def planted(self: JobBuilder) -> Job:
         job = original(self)
-        head = self.head
+        head = self._head
         freed: list[Operation] = []
         while head.oldest < head.number and not is_needed(self, head.oldest):
-            size = self.segment_sizes.pop(head.oldest, 0)
-            freed += [self.pool.retire(head.oldest, size), SyncDir()]
+            size = self._chain.sizes.pop(head.oldest, 0)
+            freed += [self._pool.retire(head.oldest, size), SyncDir()]
             head.oldest += 1
         return replace(job, operations=(*job.operations[:-1], *freed, job.operations[-1]))
 
-    return patch.object(Committer, "_build", planted)
+    return patch.object(JobBuilder, "build", planted)
 
 
-def is_needed(committer: Committer, number: int) -> bool:
-    return any(number in log.segments for log in committer.groups.values())
+def is_needed(builder: JobBuilder, number: int) -> bool:
+    return any(number in log.segments for log in builder._groups.values())
 
 
 def reuse_before_the_release() -> AbstractContextManager[object]:
@@ -55,7 +56,7 @@ def reuse_before_the_release() -> AbstractContextManager[object]:
         for batch in list(log.batches) if log is not None else ():
             if log is not None and batch.last_index <= index:
                 log._leave(log.by_base.pop(batch.base_index))
-                committer._may_retire = True
+                committer.chain.may_retire = True
 
     return _ahead_of_the_disk(int(Kind.RELEASE), free)
 
@@ -67,7 +68,7 @@ def copy_counts_when_queued() -> AbstractContextManager[object]:
         log = committer.groups.get(group)
         if log is not None and index in log.by_base:
             log._move(log.by_base[index]._replace(position=committer.head.position))
-            committer._may_retire = True
+            committer.chain.may_retire = True
 
     return _ahead_of_the_disk(int(Kind.BATCH), free)
 
@@ -76,16 +77,17 @@ def _ahead_of_the_disk(
     kind: int, free: Callable[[Committer, int, int], None]
 ) -> AbstractContextManager[object]:
     """Let `free` see the records of a kind when they are queued."""
-    original = Committer._enqueue
+    original = Committer._accept
 
-    def planted(self: Committer, handle: AppendHandle, bounds_behind: Any) -> None:
-        original(self, handle, bounds_behind)
+    def planted(self: Committer, handle: AppendHandle, bounds: Any) -> AppendHandle:
+        original(self, handle, bounds)
         for record in handle.records:
             fields = fields_of(record.header)
             if fields[0] == kind and (handle.again or kind != Kind.BATCH):
                 free(self, fields[1], fields[4])
+        return handle
 
-    return patch.object(Committer, "_enqueue", planted)
+    return patch.object(Committer, "_accept", planted)
 
 
 def snapshot_renamed_without_a_directory_sync() -> AbstractContextManager[object]:

@@ -14,7 +14,7 @@ from node.runtime.sync_queue import SyncQueue
 from tests.planted import outage_bugs
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import Edit, edited
-from wal.committer import Committer
+from wal.job_builder import JobBuilder
 
 BUGS: dict[str, tuple[Edit, Clue]] = {
     "nodes retire on unsynced copies": ((Repair._step, "await self._storage.sync()", "pass"), Clue(140, "are lost|is gone")),
@@ -23,7 +23,7 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
     "elections ignore the queue of syncs": ((SyncQueue.check, "not self.may_form(groups)", "True"), Clue(275, "(Liveness|Outage)Error")),
     "a snapshot has unsynced entries": ((QuorumSync.begin, "self._store.is_buffered", "False"), Clue(49, "LostCommitError")),
     "the switch does not wait for its sync": ((Tuner._has_synced, "flush.durable for", "True for"), Clue(7, "confirms syncs")),
-    "a log never syncs again": ((Committer._build, 'policy.commit == "buffered"', "self._was_buffered"), Clue(4, "confirms syncs")),
+    "a log never syncs again": ((JobBuilder.build, 'policy.commit == "buffered"', "self._chain.was_buffered"), Clue(4, "confirms syncs")),
     "a vote ignores the length of the log": ((election.is_up_to_date, "(last_term, last_index) >= (log.last_term, log.last_index)", "last_term >= log.last_term"), Clue(18, "leader completeness")),
 }  # fmt: skip
 

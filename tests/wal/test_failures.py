@@ -449,7 +449,7 @@ def test_records_that_no_recovery_would_accept_are_refused_at_once() -> None:
 def test_a_record_moves_the_bounds_that_the_next_one_must_keep(
     record: Record, behind: tuple[int, int] | None
 ) -> None:
-    """Behind index 2 as released and 6 as the last. The committer has the batch's case inline."""
+    """Behind index 2 as released and 6 as the last. The queue has the batch's case inline."""
     fields = fields_of(record.header)
     if behind is None:
         with pytest.raises(ValueError, match=r"group 0: (the batch starts|cannot truncate) at"):

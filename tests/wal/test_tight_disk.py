@@ -61,7 +61,7 @@ def test_a_released_file_that_was_read_is_closed_so_that_its_blocks_are_free() -
     fs.kill()
     log, found = open_log(fs)
     log.read(0, found.groups[0].by_base[1])
-    assert log._readers
+    assert log._reader.open_files
     log.release(0, following - 1, 1)
     log.look_at_disk()
-    assert not log._readers
+    assert not log._reader.open_files
