@@ -34,22 +34,25 @@ def as_bytes(name: str, value: Any) -> bytes:
 
 
 def as_stable(name: str, value: Any) -> bytes | memoryview:
-    """As `as_bytes`, but a plain slice of `bytes` is not copied."""
-    is_view = type(value) is memoryview and type(value.obj) is bytes
-    if is_view and value.strides == (1,):
+    """Return bytes that cannot change. This is `as_bytes`, but a contiguous view of `bytes` is not copied."""
+    is_view_of_bytes = type(value) is memoryview and type(value.obj) is bytes
+    if is_view_of_bytes and value.strides == (1,):
         view: memoryview = value
-        return view[:]  # the caller may release its own view
+        return view[:]  # a new view, because the caller may release its own
     return as_bytes(name, value)
 
 
 def as_bytes_list(name: str, values: Any) -> list[bytes]:
     """Return the bytes of each buffer of an iterable."""
-    if type(values) is not list and (
-        isinstance(values, str | bytes | bytearray | memoryview)
-        or not (isinstance(values, Iterable) or hasattr(values, "__getitem__"))
-    ):
-        raise wrong_type(name, "a list of bytes", values)
-    return [x if type(x) is bytes else as_bytes(f"each of the {name}", x) for x in values]
+    if type(values) is not list:
+        is_single_value = isinstance(values, str | bytes | bytearray | memoryview)
+        is_iterable = isinstance(values, Iterable) or hasattr(values, "__getitem__")
+        if is_single_value or not is_iterable:
+            raise wrong_type(name, "a list of bytes", values)
+    return [
+        value if type(value) is bytes else as_bytes(f"each of the {name}", value)
+        for value in values
+    ]
 
 
 def as_unsigned(name: str, value: Any, bits: int = 64) -> int:
@@ -83,7 +86,8 @@ def as_path(name: str, value: object) -> str:
     """Return a path as text, with a leading `~` expanded."""
     if not isinstance(value, str | os.PathLike):
         raise wrong_type(name, "a str or a Path", value)
-    if not (path := os.fsdecode(value)):
+    path = os.fsdecode(value)
+    if not path:
         raise ValueError(f"{name} must not be empty")
     return expand_home(path)
 
@@ -98,22 +102,23 @@ def expand_home(path: str | os.PathLike[str]) -> str:
 
 
 def as_paths(paths: object) -> list[str]:
-    """Return several paths as text. A single text would be read as one path per letter."""
+    """Return a list of paths as text. A single string is refused, because each letter would become a path."""
     if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
         raise wrong_type("paths", "a list of paths", paths)
     return [as_path("each of the paths", path) for path in paths]
 
 
 def as_timeout(timeout_s: object) -> float:
-    """Return seconds that a lock accepts. None means no limit."""
+    """Return a timeout in seconds that `Lock.acquire` accepts. None becomes the longest one."""
     if timeout_s is None:
         return TIMEOUT_MAX
-    if not (seconds := as_number("timeout_s", timeout_s)) >= 0:
+    seconds = as_number("timeout_s", timeout_s)
+    if not seconds >= 0:  # unlike `seconds < 0`, this also refuses NaN
         raise ValueError(f"timeout_s must be 0 or more, not {timeout_s}")
     return min(seconds, TIMEOUT_MAX)
 
 
 def check_filesystem(fs: object) -> None:
-    """Refuse what is obviously no file system, such as a path or the class itself."""
+    """Raise TypeError if `fs` is obviously not a file system, such as a path or the class itself."""
     if isinstance(fs, type) or not hasattr(fs, "open_read"):
         raise wrong_type("fs", "a file system such as OsFilesystem()", fs)

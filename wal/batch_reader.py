@@ -43,8 +43,10 @@ class BatchReader:
         trimmed: Callable[[], int],
     ) -> None:
         """`position_before` returns the position of a batch shortly before an index."""
-        self._fs, self._directory = fs, directory
-        self._position_before, self._trimmed = position_before, trimmed
+        self._fs = fs
+        self._directory = directory
+        self._position_before = position_before
+        self._trimmed = trimmed
         self._recent = _NO_BATCH
         """The next read often starts in this batch."""
         self._looked_up = range(0)
@@ -53,12 +55,13 @@ class BatchReader:
     def read(self, index: int) -> bytes | None:
         """Return one record; None if it is trimmed.
 
-        The second lookup in a row in one batch keeps that batch, so that a loop does not verify it for each record.
+        If two reads in a row are in the same batch, the batch is cached. Otherwise a loop over its records would
+        read and verify the whole batch for each of them.
         """
         base, records = self._recent
         if 0 <= index - base < len(records):
             return bytes(records[index - base])
-        for frame in self._frames(index, _LOOKUP_BYTES):
+        for frame in self._frames(index, _LOOKUP_BYTES):  # only the first frame is needed
             _, _, count, _, base, _ = frame.fields
             if count > 1 and index in self._looked_up:
                 self._recent = Batch(base, split_batch_body(count, frame.body))
@@ -67,41 +70,52 @@ class BatchReader:
         return None
 
     def read_from(self, index: int) -> Iterator[Batch]:
-        """Yield the batch with a record, and some that follow it; nothing if the record is trimmed."""
+        """Yield the batch that contains `index`, and some that follow it; nothing if that record is trimmed."""
         recent = self._recent
         if 0 <= index - recent.base_index < len(recent.records):
             yield recent
             return
         for frame in self._frames(index, _CHUNK_BYTES):
             _, _, count, _, base, _ = frame.fields
-            self._recent = recent = Batch(base, split_batch_body(count, frame.body))
-            yield recent
+            batch = Batch(base, split_batch_body(count, frame.body))
+            self._recent = batch
+            yield batch
 
     def drop_records(self) -> None:
         """Free the memory of the batch that was read last."""
         self._recent = _NO_BATCH
 
     def _frames(self, index: int, chunk_bytes: int) -> Iterator[Frame]:
-        """Yield the batch with a record, and those that follow it in its segment without a gap."""
-        position, wanted, stop = self._position_before(index), index, Stop()
-        number, start = number_of_position(position), offset_of_position(position)
+        """Yield the batch that contains `index`, and those that follow it in its segment without a gap.
+
+        If that batch cannot be read, raise CorruptLogError, unless the record was trimmed meanwhile.
+        """
+        position = self._position_before(index)
+        number = number_of_position(position)
+        start = offset_of_position(position)
+        next_index = index
+        stop = Stop()
         file = None
         try:
             file = self._fs.open_read(f"{self._directory}/{segment_name(number)}")
             for frame in read_frames(file, number, stop, start=start, chunk_bytes=chunk_bytes):
                 kind, _, count, _, base, size = frame.fields
-                # A batch without a body stands for lost records.
-                if kind == _BATCH and size and base + count > index:
-                    if base > index:
-                        break
-                    index = base + count
-                    yield frame
+                has_records = (
+                    kind == _BATCH and size > 0
+                )  # a batch without a body stands for lost records
+                if not has_records or base + count <= next_index:
+                    continue
+                if base > next_index:
+                    break
+                next_index = base + count
+                yield frame
         except FileNotFoundError:
             stop.cause = FrameError("its segment is missing")
         finally:
             if file is not None:
                 file.close()
-        if index == wanted and index > self._trimmed():
+        found_nothing = next_index == index
+        if found_nothing and index > self._trimmed():
             reason = f"record {index} cannot be read: {stop.reason}"
             end = position_at(number, stop.offset)
             raise CorruptLogError(self._directory, end, reason, cause=stop.cause)

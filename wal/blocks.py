@@ -10,14 +10,13 @@ aligned to as much. So a write is widened to the blocks that it touches:
     to write            ····ccccccccccccccccccc
     written   |aaaaaaaabbbbcc|cccccccccccccc|ccc00000000000|
 
-The head of block n is what was there, byte for byte, kept in memory since the last write; what
-follows the new frames is zeros. A reader notices nothing: zeros are no frame, in a recycled file as in
-a new one.
+The start of block n is written again with the same bytes, which stay in memory from the last write. Zeros
+follow the new frames. A reader notices nothing, because zeros are not a frame, in a recycled file as in a new one.
 
-Rewriting block n while it holds durable frames assumes what the page cache assumes as well, which
-writes whole pages too: that a sector which is overwritten by bytes that it holds already keeps them,
-whatever happens to the power (docs/explanation/durability.md). The alternative, padding every write to a block with a
-frame of its own, costs half a block of disk per write, and every reader a kind of record.
+Block n may hold durable frames. Rewriting it assumes that a power cut keeps the bytes of a sector that a write
+does not change (docs/explanation/durability.md). The page cache assumes the same, because it writes whole pages.
+The alternative is to pad every write to a block with a frame of its own. That would cost half a block of disk
+per write, and add a kind of record that every reader must know.
 """
 
 from __future__ import annotations
@@ -36,12 +35,14 @@ _BUFFER_BYTES: Final = 1 << 20
 _ZERO_BYTES: Final = 1 << 20
 
 
-def _down(offset: int) -> int:
-    return offset & -BLOCK_BYTES
+def _round_down(offset: int) -> int:
+    """Return the block boundary at or before `offset`."""
+    return offset // BLOCK_BYTES * BLOCK_BYTES
 
 
-def _up(offset: int) -> int:
-    return -(-offset // BLOCK_BYTES) * BLOCK_BYTES
+def _round_up(offset: int) -> int:
+    """Return the block boundary at or after `offset`."""
+    return (offset + BLOCK_BYTES - 1) // BLOCK_BYTES * BLOCK_BYTES
 
 
 class BlockFile:
@@ -62,30 +63,36 @@ class BlockFile:
         """The bytes before `_end` in its block."""
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        """See `File.pwritev`; the rest of the last block becomes zeros."""
-        size = sum(map(len, buffers))
-        start, end = _down(offset), offset + size
-        room = _up(end) - start
-        buffer = self._room_for(room)
-        place = offset - start
-        if place:
-            buffer[:place] = self._tail if self._end == offset else self._head_of(start, place)
-        for each in buffers:
-            buffer[place : place + len(each)] = each
-            place += len(each)
-        buffer[place:room] = bytes(room - place)
-        self._end = -1
-        with memoryview(buffer) as whole, whole[:room] as part:
-            self._file.pwritev([part], start)
-        last = _down(end) - start
-        self._end, self._tail = end, buffer[last : end - start]
+        """Write `buffers` at `offset` as whole blocks: old bytes precede them, and zeros follow them."""
+        end = offset + sum(map(len, buffers))
+        blocks_start = _round_down(offset)
+        blocks_bytes = _round_up(end) - blocks_start
+        aligned = self._buffer_for(blocks_bytes)
+
+        old_bytes = offset - blocks_start
+        if old_bytes and offset == self._end:
+            aligned[:old_bytes] = self._tail
+        elif old_bytes:
+            aligned[:old_bytes] = self._read_block_start(blocks_start, old_bytes)
+        filled = old_bytes
+        for buffer in buffers:
+            aligned[filled : filled + len(buffer)] = buffer
+            filled += len(buffer)
+        aligned[filled:blocks_bytes] = bytes(blocks_bytes - filled)
+
+        self._end = -1  # if the write fails, `_tail` may no longer match the file
+        with memoryview(aligned) as view, view[:blocks_bytes] as blocks:
+            self._file.pwritev([blocks], blocks_start)
+        self._tail = aligned[_round_down(filled) : filled]
+        self._end = end
 
     def zero_fill(self, offset: int, length: int) -> None:
         """See `File.zero_fill`. This fills from the next block to the end of the last one.
 
         If `offset` is inside a block, `pwritev` has filled the rest of that block.
         """
-        start, end = _up(offset), _up(offset + length)
+        start = _round_up(offset)
+        end = _round_up(offset + length)
         if self._zeros is None:
             self._zeros = mmap(-1, _ZERO_BYTES)
         with memoryview(self._zeros) as zeros:
@@ -132,12 +139,13 @@ class BlockFile:
         """Close the file."""
         self._file.close()
 
-    def _head_of(self, start: int, length: int) -> bytes:
-        """Return the bytes before the head in its block, after a restart."""
+    def _read_block_start(self, start: int, length: int) -> bytes:
+        """Read the first `length` bytes of the block at `start`. Beyond the end of the file they are zeros."""
         found = self._read(length, start)
         return found + bytes(length - len(found))
 
-    def _room_for(self, size: int) -> mmap:
+    def _buffer_for(self, size: int) -> mmap:
+        """Return the aligned buffer, enlarged to `size` bytes if it is smaller."""
         if size > len(self._buffer):
             self._buffer = mmap(-1, size)
         return self._buffer

@@ -39,7 +39,7 @@ class ForeignBookmarkError(IdentityMismatchError):
 
 
 class Bookmark(NamedTuple):
-    """Both indexes cover every frame before `end`, and possibly later ones."""
+    """The content of the file. Both indexes cover every frame before the durable `end`, and possibly later ones."""
 
     owner: LogIdentity
     end: int
@@ -48,9 +48,18 @@ class Bookmark(NamedTuple):
 
     def pack(self, segment_uid: int) -> bytes:
         """Return the content of the file."""
-        owner = self.owner
-        body = _BODY.pack(_MAGIC, _VERSION, owner.cluster_id, owner.node, *self[1:], segment_uid)
-        return 2 * (body + _CRC.pack(crc32c(body))).ljust(_COPY_BYTES, b"\0")
+        body = _BODY.pack(
+            _MAGIC,
+            _VERSION,
+            self.owner.cluster_id,
+            self.owner.node,
+            self.end,
+            self.last_index,
+            self.trimmed_index,
+            segment_uid,
+        )
+        copy = (body + _CRC.pack(crc32c(body))).ljust(_COPY_BYTES, b"\0")
+        return copy + copy
 
 
 def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
@@ -60,8 +69,10 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
         return None
     with closing(fs.open_read(path)) as file:
         content = file.pread(2 * _COPY_BYTES, 0).ljust(2 * _COPY_BYTES, b"\0")
-    for start in (0, _COPY_BYTES):
-        magic, version, cluster_id, node, *places, uid = _BODY.unpack_from(content, start)
+    for start in (0, _COPY_BYTES):  # the first intact copy counts
+        magic, version, cluster_id, node, end, last_index, trimmed_index, uid = _BODY.unpack_from(
+            content, start
+        )
         (stored,) = _CRC.unpack_from(content, start + _BODY.size)
         if magic == _MAGIC and stored == crc32c(content[start : start + _BODY.size]):
             if version != _VERSION:
@@ -69,20 +80,30 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
                     f"{path}: version {version.decode('ascii', 'replace')} is newer than"
                     f" {_VERSION.decode()}; update raftdeck"
                 )
-            return _matched(fs, directory, Bookmark(LogIdentity(cluster_id, node), *places), uid)
+            bookmark = Bookmark(LogIdentity(cluster_id, node), end, last_index, trimmed_index)
+            return _checked_against_log(fs, directory, bookmark, uid)
     raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} is damaged")
 
 
-def _matched(fs: ReadFilesystem, directory: str, bookmark: Bookmark, uid: int) -> Bookmark:
-    """Refuse the bookmark of another log. If its segment was released, a later frame has its trim."""
+def _checked_against_log(
+    fs: ReadFilesystem, directory: str, bookmark: Bookmark, uid: int
+) -> Bookmark:
+    """Return the part of a bookmark that can be trusted. Raise if it belongs to another log.
+
+    The bookmark belongs to this log if the segment at its end has the stored `uid`. If that segment was
+    released, this cannot be checked, and a foreign trimmed index would delete records. So that index is
+    dropped. The log does not need it, because the frame that released the segment has a later trim.
+    """
     number = number_of_position(bookmark.end)
-    found = _uid_of(fs, directory, number)
-    if uid and found not in (0, uid):
-        raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} belongs to another log")
-    numbers = () if found else filter(None, map(segment_number, fs.listdir(directory)))
-    if number and number < min(numbers, default=0):
-        return bookmark._replace(trimmed_index=0)
-    return bookmark
+    actual_uid = _uid_of(fs, directory, number)
+    if actual_uid:
+        if uid and uid != actual_uid:
+            raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} belongs to another log")
+        return bookmark
+    numbers = (segment_number(name) for name in fs.listdir(directory))
+    oldest = min(filter(None, numbers), default=0)
+    was_released = 0 < number < oldest
+    return bookmark._replace(trimmed_index=0) if was_released else bookmark
 
 
 def _uid_of(fs: ReadFilesystem, directory: str, number: int) -> int:
@@ -102,20 +123,22 @@ class BookmarkFile:
 
     def __init__(self, fs: Filesystem, directory: str) -> None:
         """Open nothing yet."""
-        self._fs, self._directory = fs, directory
+        self._fs = fs
+        self._directory = directory
         self._file: File | None = None
-        self._segment = self._uid = 0
+        self._segment = 0
+        self._uid = 0
 
     def open(self, bookmark: Bookmark) -> None:
         """Open the file. If it is missing, also since the last call, create it durably with this content."""
         path = f"{self._directory}/{BOOKMARK_NAME}"
         if not self._fs.exists(path):
             self.close()
-            new = f"{path}.tmp"
-            with closing(self._fs.open(new, create=not self._fs.exists(new))) as file:
+            temporary = f"{path}.tmp"  # a crash may have left it
+            with closing(self._fs.open(temporary, create=not self._fs.exists(temporary))) as file:
                 file.pwritev([self._content(bookmark)], 0)
                 file.sync()
-            self._fs.rename(new, path)
+            self._fs.rename(temporary, path)
         if self._file is None:
             self._fs.sync_dir(self._directory)
             self._file = self._fs.open(path)
@@ -126,8 +149,11 @@ class BookmarkFile:
             self._file.pwritev([self._content(bookmark)], 0)
 
     def _content(self, bookmark: Bookmark) -> bytes:
-        if (number := number_of_position(bookmark.end)) != self._segment:
-            self._segment, self._uid = number, _uid_of(self._fs, self._directory, number)
+        """Encode a bookmark with the uid of its segment, which is read only once per segment."""
+        number = number_of_position(bookmark.end)
+        if number != self._segment:
+            self._uid = _uid_of(self._fs, self._directory, number)
+            self._segment = number
         return bookmark.pack(self._uid)
 
     def sync(self) -> None:
@@ -137,6 +163,7 @@ class BookmarkFile:
 
     def close(self) -> None:
         """Close the file."""
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         if file is not None:
             file.close()

@@ -11,13 +11,14 @@ from typing import Final
 from wal.arguments import as_bytes, as_stable, wrong_type
 from wal.checksum import crc32c
 from wal.frame import HEADER_BYTES, Fields, Kind, Record, SharedRecord
-from wal.group_log import GroupLog
+from wal.group_log import BatchRef, GroupLog, is_same_batch
 
 _BATCH: Final = int(Kind.BATCH)
 _TRUNCATE: Final = int(Kind.TRUNCATE)
 _HARD_STATE: Final = int(Kind.HARD_STATE)
 _APPENDABLE: Final = frozenset(map(int, set(Kind) - {Kind.CHECKPOINT, Kind.SEAL}))
 _KIND_AT: Final = 5
+"""The offset of the kind in a record header."""
 _VOTE_BYTES: Final = 8
 _RESIDUE: Final = 0x48674BC7
 """The CRC-32C of any bytes that end in their own CRC-32C."""
@@ -27,23 +28,28 @@ Bounds = Callable[[Fields, int, int], tuple[int, int]]
 
 
 def checked_records(records: Iterable[Record]) -> list[Record]:
-    """Return well-formed records whose bytes cannot change while they wait for the disk."""
+    """Check that records are well formed. Raises TypeError or ValueError.
+
+    The result has copies of all mutable buffers, so the caller cannot change bytes that wait for the disk.
+    """
     if type(records) is not list and not isinstance(records, Iterable):
         raise wrong_type("records", "a list of results of batch_record", records)
     checked: list[Record] = []
     for record in records:
-        if type(record) is SharedRecord:
+        if type(record) is SharedRecord:  # its maker has checked it
             checked.append(record)
             continue
         if not isinstance(record, Record):
             raise wrong_type("each of the records", "a result of batch_record", record)
-        header, stable = record.header, record
+        header = record.header
+        stable = record
         if type(header) is not bytes or type(record.body) is not bytes:
             header = as_bytes("header", header)
             stable = Record(header, as_stable("body", record.body))
         if len(header) != HEADER_BYTES or crc32c(header) != _RESIDUE:
             raise ValueError("a record has an invalid header; make records with batch_record")
-        if (kind := header[_KIND_AT]) not in _APPENDABLE:
+        kind = header[_KIND_AT]
+        if kind not in _APPENDABLE:
             raise ValueError(f"a record of kind {kind} cannot be appended")
         if kind == _HARD_STATE and len(stable.body) < _VOTE_BYTES:
             raise ValueError("a hard state has no vote; make it with hard_state_record")
@@ -53,58 +59,69 @@ def checked_records(records: Iterable[Record]) -> list[Record]:
     return checked
 
 
-def bounds_after(fields: Fields, released: int, following: int) -> tuple[int, int]:
+def bounds_after(fields: Fields, released: int, next_index: int) -> tuple[int, int]:
     """Return (released index, next index) of a group after a record. ValueError if it does not fit."""
     kind, group, count, _, index, _ = fields
     if kind == _BATCH:
         if not count:
             raise ValueError(f"group {group}: a batch must have at least one entry")
-        if index != following:
+        if index != next_index:
             raise ValueError(
-                f"group {group}: the batch starts at index {index}, expected {following};"
+                f"group {group}: the batch starts at index {index}, expected {next_index};"
                 f" continue at next_index({group})"
             )
         return released, index + count
     if kind == _TRUNCATE:
-        if not released < index <= following:
-            expected = f"between {released + 1} and {following}"
+        if not released < index <= next_index:
+            expected = f"between {released + 1} and {next_index}"
             raise ValueError(
                 f"group {group}: cannot truncate at index {index}; the index must be {expected}"
             )
         return released, index
-    return max(released, index), max(following, index + 1)
+    # A release may lie beyond the last entry, as after a snapshot from the leader.
+    return max(released, index), max(next_index, index + 1)
 
 
-def bounds_of_copy(fields: Fields, released: int, following: int) -> tuple[int, int]:
+def bounds_of_copy(fields: Fields, released: int, next_index: int) -> tuple[int, int]:
     """Check that a record can be the copy of a live batch. A copy changes no index."""
     kind, group, count, _, index, _ = fields
     if kind != _BATCH:
         raise ValueError("only batches can be appended again")
-    if not released < index < index + count <= following:
+    is_live = count > 0 and index > released and index + count <= next_index
+    if not is_live:
         raise ValueError(
             f"group {group}: cannot append a copy of the batch at index {index}, because that"
             " batch is not live"
         )
-    return released, following
+    return released, next_index
 
 
 def check_whole_batches(
     fields: Fields, live: range, queued: Sequence[Fields], log: GroupLog
 ) -> None:
-    """Refuse a cut or release inside a batch, and a copy that differs from its original.
+    """Refuse a truncation or release inside a batch, and a copy that differs from its original.
 
-    `live` are the group's indexes before this record. `queued` are its records that `log` has not seen.
+    `live` are the group's indexes before this record. `queued` are the group's records that `log` has not
+    seen. They are newer, so a batch is searched there first.
     """
     kind, group, count, term, index, size = fields
-    border = index if kind in (_BATCH, _TRUNCATE) else index + 1
-    if border not in live:
+    # A batch must begin at this index. A release names the last index before it.
+    boundary = index if kind in (_BATCH, _TRUNCATE) else index + 1
+    if boundary not in live:
         return
-    newest, base = _newest_batch_with(border, queued)
+    queued_batch, queued_base = _newest_batch_with(boundary, queued)
     if kind == _BATCH:
-        written = log.by_base.get(index, ())[:4]
-        if not (newest == fields if newest else written == (term, index, count, size)):
+        if queued_batch is not None:
+            is_exact_copy = queued_batch == fields
+        else:
+            original = log.by_base.get(index)
+            copy = BatchRef(term, index, count, size, position=0)
+            is_exact_copy = original is not None and is_same_batch(original, copy)
+        if not is_exact_copy:
             raise ValueError(f"group {group}: a batch at index {index} overwrites the log")
-    elif not (base == border if newest else log.begins_batch(border)):
+        return
+    is_boundary = log.begins_batch(boundary) if queued_batch is None else queued_base == boundary
+    if not is_boundary:
         what = "a truncation at" if kind == _TRUNCATE else "a release up to"
         raise ValueError(
             f"group {group}: {what} index {index} is inside a batch; only whole batches can be removed"
@@ -112,7 +129,7 @@ def check_whole_batches(
 
 
 def _newest_batch_with(index: int, queued: Sequence[Fields]) -> tuple[Fields | None, int]:
-    """Return the last queued batch that has an entry, and its base index; None if there is none."""
+    """Return the newest queued batch that contains `index`, and its base index; (None, 0) if there is none."""
     for fields in reversed(queued):
         kind, _, count, _, base, _ = fields
         if kind == _BATCH and base <= index < base + count:

@@ -33,17 +33,22 @@ def reference(data: Buffer, value: int = 0) -> int:
 def agrees_with_reference(candidate: Checksum) -> bool:
     """Tell whether `candidate` equals crcmod on the test data, in one call and in several."""
     view = memoryview(_VECTOR)
-    halves = candidate(view[100:], candidate(bytearray(view[:100]), 0))
-    whole = candidate(_VECTOR, 0)
-    return candidate(b"123456789", 0) == _CHECK and whole == halves and whole == reference(_VECTOR)
+    first_part = candidate(bytearray(view[:100]), 0)
+    in_two_calls = candidate(view[100:], first_part)
+    in_one_call = candidate(_VECTOR, 0)
+    if candidate(b"123456789", 0) != _CHECK:
+        return False
+    return in_one_call == in_two_calls == reference(_VECTOR)
 
 
 def _from_crc32c() -> Checksum:
+    """Return the function of the package `crc32c`. Raises ImportError."""
     function: Checksum = import_module("crc32c").crc32c
     return function
 
 
 def _from_google() -> Checksum:
+    """Return the function of the package `google-crc32c`, adapted to any buffer. Raises ImportError."""
     extend = import_module("google_crc32c").extend
 
     def google(data: Buffer, value: int = 0) -> int:
@@ -79,6 +84,7 @@ def load() -> None:
 
 
 def _at_first_use(data: Buffer, value: int) -> int:
+    """Choose the implementation, and compute the first CRC with it. Later calls go to it directly."""
     return function()(data, value)
 
 
@@ -92,7 +98,7 @@ def crc32c(data: Buffer, value: int = 0) -> int:
 
 
 def function() -> Checksum:
-    """Return the function itself, for loops that call it often. It needs both arguments."""
+    """Return the chosen implementation, which saves a call in hot loops. It needs both arguments."""
     load()
     return _active_function
 

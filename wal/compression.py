@@ -5,15 +5,15 @@ A record whose header names a codec (the low four bits of its flags) has the bod
     0  4  plain_len   u32, bytes of the body as it was
     4  …  block       lz4: one raw block · zstd: one frame that states its content size
 
-and counts, length vector and entries are those of the plain body. Both CRCs of a frame are over
-what is stored: the bytes on the wire, in every log and in memory stay the same ones.
+The header's count describes the plain body. Both CRCs of a frame cover the stored bytes, so a record is the
+same on the wire, in every log and in memory.
 
-Compression is optional twice. A body that would not shrink by an eighth is stored as it is: samples
-of a long body tell that for a twentieth of the work. And the packages are an extra of this
-distribution: without them, what is compressed is refused by name, never guessed.
+A body that would not shrink by an eighth is stored uncompressed. For a long body, samples show that at a
+fraction of the cost. The codecs' packages are an optional extra. Without them, a compressed record raises an
+error that names the missing package.
 
-Nothing here trusts `plain_len`: it is held to the caller's bound before a byte is allocated, and to
-what the block then yields.
+`plain_len` is not trusted. It is checked against the caller's limit before any memory is allocated, and
+against the length of the result afterwards.
 """
 
 from __future__ import annotations
@@ -92,17 +92,20 @@ def compress(codec: Codec, body: Buffer) -> bytes | None:
 
     Raises MissingCodecError. Cost per MiB: 1 to 3 ms for log lines, 0.02 ms for noise.
     """
-    if not isinstance(body, bytes | bytearray) and getattr(body, "strides", None) != (1,):
+    is_flat_bytes = isinstance(body, bytes | bytearray) or getattr(body, "strides", None) == (1,)
+    if not is_flat_bytes:
         body = as_bytes("body", body)  # its `len` counts items, not bytes
     if codec is Codec.NONE or len(body) < BODY_BYTES_MIN:
         return None
-    run = _functions(codec).compress
+    shrink = _functions(codec).compress
     if len(body) >= SAMPLED_FROM:
         sample = _sample(body)
-        if len(run(sample)) > len(sample) - len(sample) // SAMPLE_SHARE_MIN:
+        saved_bytes = len(sample) - len(shrink(sample))
+        if saved_bytes < len(sample) // SAMPLE_SHARE_MIN:
             return None
-    block = run(body)
-    if _LENGTH.size + len(block) > len(body) - len(body) // SAVED_SHARE_MIN:
+    block = shrink(body)
+    saved_bytes = len(body) - _LENGTH.size - len(block)
+    if saved_bytes < len(body) // SAVED_SHARE_MIN:
         return None
     return _LENGTH.pack(len(body)) + block
 
@@ -126,9 +129,12 @@ def decompress(codec: Codec, body: Buffer, plain_bytes_max: int) -> Buffer:
 
 
 def _sample(body: Buffer) -> bytes:
-    """Return samples from a body, but not from its start, because a length vector always shrinks."""
+    """Split a body into equal parts, and return a sample from the middle of each, joined.
+
+    The start of the body is avoided, because the entry lengths there always compress well.
+    """
     view = memoryview(body)
-    starts = [(2 * at + 1) * len(view) // (2 * SAMPLES) for at in range(SAMPLES)]
+    starts = [(2 * part + 1) * len(view) // (2 * SAMPLES) for part in range(SAMPLES)]
     return b"".join(view[start : start + SAMPLE_BYTES] for start in starts)
 
 
@@ -137,6 +143,7 @@ def _sample(body: Buffer) -> bytes:
 
 @cache
 def _functions(codec: Codec) -> _Functions:
+    """Import a codec's package, once, and return its functions. Raises MissingCodecError."""
     name, make = _MAKERS[codec]
     try:
         return make(import_module(name))
@@ -149,6 +156,7 @@ def _functions(codec: Codec) -> _Functions:
 
 
 def _lz4(module: Any) -> _Functions:
+    """Return the functions of the codec, given the module `lz4.block`."""
     failure = module.LZ4BlockError
 
     def shrink(body: Buffer) -> bytes:
@@ -160,12 +168,13 @@ def _lz4(module: Any) -> _Functions:
             plain: bytes = module.decompress(block, uncompressed_size=plain_len)
         except failure as error:
             raise FrameError(f"compressed body: {error}") from None
-        return _of_length(plain, plain_len)
+        return _checked_length(plain, plain_len)
 
     return _Functions(shrink, restore)
 
 
 def _zstd(module: Any) -> _Functions:
+    """Return the functions of the codec, given the module `zstandard`."""
     compressor = module.ZstdCompressor(level=1, write_content_size=True, write_checksum=False)
     decompressor = module.ZstdDecompressor()
     failure = module.ZstdError
@@ -186,7 +195,7 @@ def _zstd(module: Any) -> _Functions:
             )
         except failure as error:
             raise FrameError(f"compressed body: {error}") from None
-        return _of_length(plain, plain_len)
+        return _checked_length(plain, plain_len)
 
     return _Functions(shrink, restore)
 
@@ -195,7 +204,8 @@ _ZSTD_HEAD_BYTES: Final = 18
 """The longest header of a zstd frame (RFC 8878, 3.1.1)."""
 
 
-def _of_length(plain: bytes, plain_len: int) -> bytes:
+def _checked_length(plain: bytes, plain_len: int) -> bytes:
+    """Return a decompressed body. Raises FrameError unless it has the declared length."""
     if len(plain) != plain_len:
         raise FrameError(
             f"compressed body: decompressed to {len(plain)} bytes, expected {plain_len}"

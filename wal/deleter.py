@@ -32,9 +32,10 @@ class Deleter:
     """The deletions in one directory. Any thread may call it. Its own thread exists only while it has work."""
 
     def __init__(self, fs: Filesystem, directory: str) -> None:
-        self._fs, self._directory = fs, directory
+        self._fs = fs
+        self._directory = directory
         self.pending: deque[str | ReadFile] = deque()
-        """Names to delete and files to close, with the current or failed one. The disk's size bounds it."""
+        """Names to delete and files to close. Each stays here until it is done. The disk's size bounds them."""
         self.failure: OSError | None = None
         self._changed = threading.Condition()
         self._syncing = threading.Lock()
@@ -42,7 +43,7 @@ class Deleter:
         settle_at_exit(self)
 
     def start(self, *files: str | ReadFile) -> None:
-        """Queue these files, and repeat a deletion that found no space."""
+        """Queue names to delete and files to close, and start the thread. It repeats a deletion that found no space."""
         if is_finalizing():
             return
         with self._changed:
@@ -51,12 +52,13 @@ class Deleter:
                 self._thread = threading.Thread(target=self._work, name="wal-delete", daemon=True)
                 try:
                     self._thread.start()
-                except RuntimeError:  # the process is at a limit, or exits
+                except RuntimeError:  # no thread can start, so the caller does the work
                     self._work()
 
     def is_settled(self) -> bool:
         """See `wal.shutdown.Writer`."""
-        return (thread := self._thread) is None or not thread.is_alive()
+        thread = self._thread  # read once, because the thread clears it when it ends
+        return thread is None or not thread.is_alive()
 
     def wait(self, left: int = 0) -> bool:
         """Wait until at most `left` files are pending. Return False if a deletion fails first."""
@@ -68,13 +70,20 @@ class Deleter:
 
     def close(self) -> None:
         """Finish the deletions. After a failure, leave the remaining files to the next recovery."""
-        if not self.wait() and self.is_settled():
-            while self.pending:
-                if not isinstance(file := self.pending.pop(), str):
-                    file.close()
+        is_finished = self.wait()
+        if is_finished or not self.is_settled():
+            return
+        while self.pending:
+            file = self.pending.pop()
+            if not isinstance(file, str):  # an open file, not a name
+                file.close()
 
     def sync_dir(self) -> None:
-        """Sync the directory. A sync that follows a failed one proves nothing, so both threads get the error."""
+        """Sync the directory, for the deleter's thread or the log's. Once a sync has failed, all later ones raise.
+
+        The kernel reports an error only once. If the deleter's sync got it, the log's next sync would succeed
+        although its new segment may not be durable.
+        """
         with self._syncing:
             if self.failure is not None:
                 raise self.failure
@@ -85,17 +94,24 @@ class Deleter:
                 raise
 
     def _work(self) -> None:
-        continues = True
-        while continues:
-            is_done = self._delete(self.pending[0])
+        """Delete the pending files in order, until none is left or a deletion fails."""
+        while True:
+            is_deleted = self._delete(self.pending[0])
             with self._changed:
-                if is_done:
+                if is_deleted:
                     self.pending.popleft()
-                if not (continues := is_done and bool(self.pending)):
+                is_last = not is_deleted or not self.pending
+                if is_last:
                     self._thread = None
                 self._changed.notify_all()
+            if is_last:
+                return
 
     def _delete(self, file: str | ReadFile) -> bool:
+        """Delete a name, or close an open file. Return whether that succeeded.
+
+        Any error but a lack of space becomes `failure`, which poisons the log.
+        """
         try:
             if isinstance(file, str):
                 with suppress(FileNotFoundError):

@@ -5,8 +5,8 @@ relies on exactly this: bytes are durable after `File.datasync` returned (or, in
 `FileMode.dsync`, after `pwritev` did); a created, renamed or removed name is durable after `sync_dir`
 of its directory returned; nothing else is.
 
-A `TunableFilesystem` also opens files past the page cache, synced by every write, and takes advice
-about the cache. What it can do depends on where the directory lies, so it is asked first.
+A `TunableFilesystem` can also bypass the page cache, sync with every write, and take advice about the
+cache. Which of these work depends on the directory, so a log asks for its `capabilities` first.
 """
 
 from __future__ import annotations
@@ -202,7 +202,9 @@ class _OsFile:
         self._calls = calls
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        if len(buffers) > files.IOV_MAX:  # these are small: a copy costs less than another call
+        """See `File.pwritev`."""
+        if len(buffers) > files.IOV_MAX:
+            # So many buffers are small, and joining them costs less than a second system call.
             buffers = [b"".join(buffers)]
         wanted = sum(map(len, buffers))
         written = os.pwritev(self._fd, buffers, offset)
@@ -211,6 +213,7 @@ class _OsFile:
             self._write_rest(buffers, written, offset)
 
     def _write_rest(self, buffers: Sequence[Buffer], written: int, offset: int) -> None:
+        """Finish a short write, which has stored only the first `written` bytes of `buffers` at `offset`."""
         view = memoryview(buffers[0] if len(buffers) == 1 else b"".join(buffers))
         while written < len(view):
             count = os.pwrite(self._fd, view[written:], offset + written)
@@ -220,14 +223,16 @@ class _OsFile:
             written += count
 
     def pread(self, length: int, offset: int) -> bytes:
-        data = os.pread(self._fd, length, offset)
-        if len(data) == length or not data:
-            return data
-        parts = [data]
-        done = len(data)
-        while done < length and (data := os.pread(self._fd, length - done, offset + done)):
-            parts.append(data)
-            done += len(data)
+        """See `ReadFile.pread`. After a short read, this continues until the end of the file."""
+        part = os.pread(self._fd, length, offset)
+        if len(part) == length:
+            return part
+        parts = [part]
+        done = len(part)
+        while part and done < length:
+            part = os.pread(self._fd, length - done, offset + done)
+            parts.append(part)
+            done += len(part)
         return b"".join(parts)
 
     def zero_fill(self, offset: int, length: int) -> None:
@@ -276,10 +281,16 @@ class _OsLock:
     __slots__ = ("_fd", "_pid")
 
     def __init__(self, descriptor: int) -> None:
-        self._fd, self._pid = descriptor, os.getpid()
+        self._fd = descriptor
+        self._pid = os.getpid()
 
     def release(self) -> None:
-        if os.getpid() == self._pid:  # a forked child may still have a copy of the descriptor
+        """Release the lock. In a forked child, only close the inherited descriptor.
+
+        Parent and child share one lock. If the child unlocked, the parent would lose it. If the parent only
+        closed its descriptor, the child's copy would keep the directory locked.
+        """
+        if os.getpid() == self._pid:
             fcntl.flock(self._fd, fcntl.LOCK_UN)
         os.close(self._fd)
 
@@ -299,7 +310,7 @@ class OsFilesystem:
         flags = os.O_RDWR | os.O_CLOEXEC
         if create:
             flags |= os.O_CREAT | os.O_EXCL
-        return self._opened(path, flags)
+        return self._open_for_writing(path, flags)
 
     def open_read(self, path: str) -> ReadFile:
         """See `Filesystem.open_read`."""
@@ -307,7 +318,7 @@ class OsFilesystem:
 
     def open_tuned(self, path: str, mode: FileMode) -> TunedFile:
         """See `TunableFilesystem.open_tuned`."""
-        return self._opened(path, os.O_RDWR | os.O_CLOEXEC | _flags_of(mode))
+        return self._open_for_writing(path, os.O_RDWR | os.O_CLOEXEC | _flags_of(mode))
 
     def capabilities(self, directory: str) -> frozenset[Capability]:
         """See `TunableFilesystem.capabilities`."""
@@ -318,9 +329,13 @@ class OsFilesystem:
             trials: dict[Capability, Callable[[], None]] = {
                 "o_direct": lambda: _try_to_write(path, FileMode(direct=True)),
                 "o_dsync": lambda: _try_to_write(path, FileMode(dsync=True)),
-                "fallocate": lambda: _try(path, lambda fd: files.reserve_blocks(fd, 0, 8192)),
-                "fadvise": lambda: _try(path, lambda fd: files.drop_cache(fd, 0, 0)),
-                "sync_file_range": lambda: _try(path, lambda fd: files.start_writeback(fd, 0, 0)),
+                "fallocate": lambda: _try_on_file(
+                    path, lambda fd: files.reserve_blocks(fd, 0, 8192)
+                ),
+                "fadvise": lambda: _try_on_file(path, lambda fd: files.drop_cache(fd, 0, 0)),
+                "sync_file_range": lambda: _try_on_file(
+                    path, lambda fd: files.start_writeback(fd, 0, 0)
+                ),
             }
             for capability, trial in trials.items():
                 with contextlib.suppress(OSError):  # then it does not work here
@@ -331,7 +346,7 @@ class OsFilesystem:
                 os.unlink(path)
         return frozenset(found)
 
-    def _opened(self, path: str, flags: int) -> _OsFile:
+    def _open_for_writing(self, path: str, flags: int) -> _OsFile:
         self.calls.others += 1
         return _OsFile(os.open(path, flags, 0o600), self.calls)
 
@@ -367,7 +382,7 @@ class OsFilesystem:
     def sync_dir(self, path: str) -> None:
         """See `Filesystem.sync_dir`."""
         sync_path(path)
-        self.calls.others += 3
+        self.calls.others += 3  # open, fsync and close
 
     def space(self, path: str) -> Space:
         """See `Filesystem.space`."""
@@ -400,11 +415,16 @@ class OsFilesystem:
 
 def _flags_of(mode: FileMode) -> int:
     """Return the flags of `open` for a mode. OSError if the system does not have them."""
-    return (files.direct_flag() if mode.direct else 0) | (files.dsync_flag() if mode.dsync else 0)
+    flags = 0
+    if mode.direct:
+        flags |= files.direct_flag()
+    if mode.dsync:
+        flags |= files.dsync_flag()
+    return flags
 
 
-def _try(path: str, trial: Callable[[int], object], flags: int = 0) -> None:
-    """Call something on an open file. OSError if it does not work here."""
+def _try_on_file(path: str, trial: Callable[[int], object], flags: int = 0) -> None:
+    """Open a file with additional `flags`, and call `trial` with its descriptor. Raises OSError if either fails."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags)
     try:
         trial(descriptor)
@@ -413,5 +433,6 @@ def _try(path: str, trial: Callable[[int], object], flags: int = 0) -> None:
 
 
 def _try_to_write(path: str, mode: FileMode) -> None:
+    """Write one aligned block in a mode. Raises OSError if the file system does not support the mode."""
     with mmap(-1, _PROBE_BYTES) as block:
-        _try(path, lambda fd: os.pwritev(fd, [block], 0), _flags_of(mode))
+        _try_on_file(path, lambda fd: os.pwritev(fd, [block], 0), _flags_of(mode))

@@ -13,9 +13,9 @@ verbatim over the wire and into every log; the frame prefix is local to one log.
     16  8 term                                    then header, body, zeros to a multiple of 8
     24  8 base_index
 
-The frame CRC covers prefix and header; the body has its own CRC in the header: one pass over the
-payload per node. It leaves the header's own CRC out: over a whole header, which ends in its CRC, any
-CRC-32C comes to the same, and would bind the prefix to no header in particular (format 1 did that).
+The frame CRC covers the prefix and the header. The body has its own CRC in the header, so each node passes
+over the payload only once. The frame CRC leaves out the header's own CRC. All bytes that end in their own
+CRC-32C have the same CRC-32C, so with it the prefix would match any valid header, as it did in format 1.
 
     kind          term                base_index               body
     BATCH         its term            its first index          `count` u32 lengths, then the entries
@@ -62,6 +62,8 @@ _HEADER_CRC_AT: Final = PREFIX_BYTES + _HEADER.size
 _VOTE: Final = Struct("<Q")
 _FLAGS: Final = Struct("<H")
 _FLAGS_AT: Final = 6
+_LENGTH_BYTES: Final = 4
+"""A batch body begins with one u32 length for each entry."""
 _FIELD_BITS: Final = {
     "kind": 8, "flags": 16, "group": 32, "count": 32, "term": 64, "base_index": 64,
     "leader_time_ms": 64, "payload_len": 32, "payload_crc": 32,
@@ -102,13 +104,14 @@ class RecordHeader(msgspec.Struct, frozen=True):
     flags: int = 0
 
     def pack(self) -> bytes:
-        """Return the 64 bytes, with the CRC."""
+        """Encode the header as 64 bytes, including its CRC."""
         try:
             head = _HEADER.pack(
                 MAGIC, VERSION, self.kind, self.flags, self.group, self.count, self.term,
                 self.base_index, self.leader_time_ms, self.payload_len, self.payload_crc, 0, 0,
             )  # fmt: skip
         except error:
+            # Find the field that does not fit, so that the error names it.
             for name, bits in _FIELD_BITS.items():
                 as_unsigned(name, getattr(self, name), bits)
             raise
@@ -118,7 +121,7 @@ class RecordHeader(msgspec.Struct, frozen=True):
     def unpack(cls, buffer: Buffer) -> RecordHeader:
         """Decode and check 64 bytes.
 
-        `FrameError` if invalid, `OtherFormatError` if it has another version.
+        Raises FrameError if they are invalid, and OtherFormatError if they have another version.
         """
         if len(buffer) != HEADER_BYTES:
             raise FrameError(f"a record header has {HEADER_BYTES} bytes, not {len(buffer)}")
@@ -130,17 +133,17 @@ class RecordHeader(msgspec.Struct, frozen=True):
         if stored != computed:
             raise FrameError("header CRC mismatch", stored, computed)
         if magic != MAGIC or version != VERSION or kind not in _KINDS or reserved or reserved_too:
-            raise _foreign(magic, version, kind)
+            raise _unknown_format(magic, version, kind)
         return cls(
             _KINDS[kind], group, count, term, base_index, time_ms, payload_len, payload_crc, flags
         )
 
 
-def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatError:
-    """Return the error for a header with a valid CRC and another format.
+def _unknown_format(magic: int, version: int, kind: int) -> FrameError | OtherFormatError:
+    """Return the error for a header that has a valid CRC, but not the format of this version.
 
-    Older formats raise it too. Neither a newer nor an older format is damage, and it must not be cut
-    off.
+    A newer or older version is not damage, and gets OtherFormatError. With a FrameError, recovery could take
+    such records for a torn tail and remove them.
     """
     if magic == MAGIC and version > VERSION:
         return OtherFormatError(
@@ -224,7 +227,13 @@ def batch_of_bytes(group: int, term: int, base_index: int, entries: Sequence[byt
         raise RecordTooLargeError("an entry of 4 GiB or more is too large for a record") from None
     body = b"".join([lengths, *entries])
     header = RecordHeader(
-        Kind.BATCH, group, len(entries), term, base_index, 0, len(body), crc32c(body)
+        Kind.BATCH,
+        group,
+        len(entries),
+        term,
+        base_index,
+        payload_len=len(body),
+        payload_crc=crc32c(body),
     )
     return Record(header.pack(), body)
 
@@ -239,7 +248,8 @@ def body_of_hard_state(body: Buffer) -> tuple[int, bytes]:
     """Return (vote, configuration) of a HARD_STATE body."""
     if len(body) < _VOTE.size:
         raise FrameError("HARD_STATE: the body is too short")
-    return _VOTE.unpack_from(body)[0], bytes(body[_VOTE.size :])
+    (vote,) = _VOTE.unpack_from(body)
+    return vote, bytes(body[_VOTE.size :])
 
 
 def truncate_record(group: int, index: int) -> Record:
@@ -255,12 +265,13 @@ def release_record(group: int, index: int, term: int) -> Record:
 
 
 def _entry_lengths(count: int, view: memoryview) -> tuple[int, ...]:
-    if count * 4 > len(view):
+    """Return the lengths at the start of a batch body. Raises FrameError unless they match its size."""
+    if count * _LENGTH_BYTES > len(view):
         raise FrameError(
             f"a batch body of {len(view)} bytes is too short for {count} entry lengths"
         )
     lengths = unpack_from(f"<{count}I", view)
-    if sum(lengths) != len(view) - count * 4:
+    if sum(lengths) != len(view) - count * _LENGTH_BYTES:
         raise FrameError("the entry lengths of a batch do not match the size of its body")
     return lengths
 
@@ -268,14 +279,15 @@ def _entry_lengths(count: int, view: memoryview) -> tuple[int, ...]:
 def entry_of_batch_body(count: int, body: memoryview, place: int) -> bytes:
     """Return one entry of a batch body, counted from 0. Raises as `split_batch_body` does."""
     lengths = _entry_lengths(count, body)
-    start = count * 4 + sum(lengths[:place])
+    start = count * _LENGTH_BYTES + sum(lengths[:place])
     return bytes(body[start : start + lengths[place]])
 
 
 def split_batch_body(count: int, body: Buffer) -> list[memoryview]:
     """Return the entries of a batch body. `FrameError` if the lengths do not match its size."""
     view = memoryview(body)
-    entries, start = [], count * 4
+    entries = []
+    start = count * _LENGTH_BYTES
     for length in _entry_lengths(count, view):
         entries.append(view[start : start + length])
         start += length
@@ -306,8 +318,9 @@ def frame_head(uid: int, sequence: int, durable_pos: int, frame_len: int, header
 
     `frame_len` counts them and the body, without the padding. This runs once per frame.
     """
-    head = _PREFIX.pack(uid, sequence, durable_pos, frame_len)
-    return head + _CRC.pack(crc32c(head + header[: -_CRC.size])) + header
+    prefix = _PREFIX.pack(uid, sequence, durable_pos, frame_len)
+    frame_crc = crc32c(prefix + header[: -_CRC.size])
+    return prefix + _CRC.pack(frame_crc) + header
 
 
 def decode_head(
@@ -322,17 +335,19 @@ def decode_head(
         uid, sequence, durable_pos, frame_len, frame_crc, magic, version, kind, group, count, term,
         base_index, payload_len, payload_crc, reserved, reserved_too, header_crc,
     ) = _HEAD.unpack_from(view, offset)  # fmt: skip
-    bound = view[offset + PREFIX_BYTES : offset + _HEADER_CRC_AT]
-    computed = crc(bound, 0)
+    header_without_crc = view[offset + PREFIX_BYTES : offset + _HEADER_CRC_AT]
+    computed = crc(header_without_crc, 0)
     if computed != header_crc:
         raise FrameError("header CRC mismatch", header_crc, computed)
     if magic == MAGIC and version != VERSION:
-        raise _foreign(magic, version, kind)  # the frame CRC may belong to another format
-    computed = crc(bound, crc(view[offset : offset + _FRAME_CRC_AT], 0))
+        # Before the frame CRC: another version may compute that differently, and would look damaged.
+        raise _unknown_format(magic, version, kind)
+    prefix_crc = crc(view[offset : offset + _FRAME_CRC_AT], 0)
+    computed = crc(header_without_crc, prefix_crc)
     if computed != frame_crc:
         raise FrameError("frame CRC mismatch", frame_crc, computed)
     if magic != MAGIC or version != VERSION or kind not in _KINDS or reserved or reserved_too:
-        raise _foreign(magic, version, kind)
+        raise _unknown_format(magic, version, kind)
     fields = kind, group, count, term, base_index, payload_len
     return uid, sequence, durable_pos, frame_len, payload_crc, fields
 
@@ -349,8 +364,9 @@ def decode_prefix(buffer: Buffer) -> FramePrefix:
     if len(view) < FRAME_BYTES_MIN:
         raise FrameError("the frame is truncated")
     (stored,) = _CRC.unpack_from(view, _PREFIX.size)
-    bound = view[PREFIX_BYTES : FRAME_BYTES_MIN - _CRC.size]
-    computed = crc32c(bound, crc32c(view[: _PREFIX.size]))
+    header_without_crc = view[PREFIX_BYTES : FRAME_BYTES_MIN - _CRC.size]
+    prefix_crc = crc32c(view[: _PREFIX.size])
+    computed = crc32c(header_without_crc, prefix_crc)
     if stored != computed:
         raise FrameError("frame CRC mismatch", stored, computed)
     return FramePrefix(*_PREFIX.unpack_from(view))

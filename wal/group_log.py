@@ -4,12 +4,12 @@ The committer keeps one `GroupLog` per group while it writes, and recovery makes
 reads: both give every record to `GroupLog.take`, in the order of the log. Each checkpoint is compared
 with what was read before it, too.
 
-The batches of a group follow one another by index, and lie in the log in the same order, but for
-those that were appended again (`Log.append_again`): a copy has the term, base index, count and size of
-a live batch, and takes its place, nearer to the head. So a group counts its batches per segment: a
-segment is needed while a group has a batch there.
+The batches of a group have consecutive indexes, and are stored in that order. Copies are the exception
+(`Log.append_again`). A copy has the term, base index, count and size of a live batch, and replaces that
+batch at a position nearer to the head. So a group counts its batches per segment: a segment is needed
+while a group has a batch there.
 
-Recovery may find copies of batches whose first place was in a segment that was given back since
+Recovery may find copies of batches whose originals were in segments that have been released
 (`elsewhere`). It finds them in any order, and `place_copies` puts them in front of the others.
 """
 
@@ -45,6 +45,11 @@ class BatchRef(NamedTuple):
     def last_index(self) -> int:
         """Index of the batch's last entry."""
         return self.base_index + self.count - 1
+
+
+def is_same_batch(original: BatchRef, copy: BatchRef) -> bool:
+    """Tell whether two references agree in everything but their position."""
+    return original[:-1] == copy[:-1]
 
 
 _ref_of: Final[Callable[[tuple[int, int, int, int, int]], BatchRef]] = partial(
@@ -87,29 +92,30 @@ class GroupLog:
 
     def copy(self) -> GroupLog:
         """Return an independent copy."""
-        assert not self.copied, "a recovery that has not ended"
+        assert not self.copied, "recovery has placed all copies"
         return replace(self, by_base=self.by_base.copy(), segments=self.segments.copy(), copied={})
 
     # ---- checkpoints -----------------------------------------------------------------------
 
     def checkpoint(self, group: int) -> GroupCheckpoint:
         """Return the group's part of a segment checkpoint."""
-        oldest = next(iter(self.by_base.values()), None)
-        first, last = (0, 0) if oldest is None else (oldest.position, self.last_index)
+        first_batch = next(iter(self.by_base.values()), None)
         return GroupCheckpoint(
-            group,
-            self.term,
-            self.vote,
-            self.released_index,
-            self.released_term,
-            first,
-            last,
-            self.config,
+            group=group,
+            term=self.term,
+            vote=self.vote,
+            released_index=self.released_index,
+            released_term=self.released_term,
+            first_live=0 if first_batch is None else first_batch.position,
+            last_index=0 if first_batch is None else self.last_index,
+            config=self.config,
         )
 
     def begin(self, checkpoint: GroupCheckpoint) -> None:
         """Start from the checkpoint of the oldest segment."""
-        self.term, self.vote, self.config = checkpoint.term, checkpoint.vote, checkpoint.config
+        self.term = checkpoint.term
+        self.vote = checkpoint.vote
+        self.config = checkpoint.config
         self.released_index = checkpoint.released_index
         self.released_term = checkpoint.released_term
         self.elsewhere = checkpoint.last_index
@@ -142,7 +148,7 @@ class GroupLog:
                 raise FrameError(f"group {group}: {missing}")
             if not count:
                 raise FrameError("a batch has no entries")
-            self._move(ref)
+            self._move(ref)  # its indexes are in the log already, so it must be a copy
         elif kind == _HARD_STATE:
             self.term = term
             self.vote, self.config = body_of_hard_state(body)
@@ -154,7 +160,7 @@ class GroupLog:
         return 0
 
     def place(self, ref: BatchRef) -> None:
-        """Note the position of a batch that is new, or was not counted until now."""
+        """Add a batch to the index, and count it in its segment."""
         self.by_base[ref.base_index] = ref
         number = ref.position >> 32  # `number_of_position` without a call: this runs once per batch
         self.segments[number] = self.segments.get(number, 0) + 1
@@ -169,33 +175,42 @@ class GroupLog:
             del self.segments[number]
 
     def _move(self, ref: BatchRef) -> None:
-        """Replace a batch by its copy. FrameError if it is not the copy of a live batch."""
+        """Replace a batch by its copy. Raises FrameError if `ref` is not the copy of a live batch.
+
+        Recovery has not seen an original that was in a released segment. The copy then waits in `copied`
+        for `place_copies`, and can only be compared with an earlier copy.
+        """
         base = ref.base_index
-        lies_here = base > max(self.elsewhere, self.released_index)
-        batch = self.by_base.get(base) if lies_here else self.copied.get(base, ref)
-        if base <= self.released_index or batch is None or batch[:4] != ref[:4]:
+        has_seen_original = base > max(self.elsewhere, self.released_index)
+        original = self.by_base.get(base) if has_seen_original else self.copied.get(base, ref)
+        if base <= self.released_index or original is None or not is_same_batch(original, ref):
             raise FrameError(f"a batch at index {base} overwrites the log")
-        if lies_here:
-            self._leave(batch)
+        if has_seen_original:
+            self._leave(original)
             self.place(ref)
         else:
             self.copied[base] = ref
 
     def _truncate(self, index: int) -> None:
+        """Remove the entries from `index` on. Raises FrameError if `index` is inside a batch."""
         batches = self.by_base
         while batches and next(reversed(batches)) >= index:
-            self._leave(batches.popitem()[1])
-        if batches and batches[next(reversed(batches))].last_index >= index:
+            _, last_batch = batches.popitem()
+            self._leave(last_batch)
+        if batches and next(reversed(batches.values())).last_index >= index:
             raise FrameError(f"a truncation at index {index} is inside a batch")
         self.elsewhere = min(self.elsewhere, index - 1)
         self.last_index = max(min(self.last_index, index - 1), self.released_index)
 
     def _release(self, index: int, term: int) -> None:
+        """Remove the entries up to `index`, whose term is `term`. Raises FrameError if that splits a batch."""
         if index <= self.released_index:
             return
-        self.released_index, self.released_term = index, term
+        self.released_index = index
+        self.released_term = term
         self.last_index = max(self.last_index, index)
-        for base in list(takewhile(lambda base: base <= index, self.by_base)):
+        released_bases = list(takewhile(lambda base: base <= index, self.by_base))
+        for base in released_bases:
             batch = self.by_base.pop(base)
             self._leave(batch)
             if batch.last_index > index:
@@ -204,24 +219,32 @@ class GroupLog:
     # ---- the end of a recovery ---------------------------------------------------------------
 
     def place_copies(self) -> tuple[int, int] | None:
-        """Insert the copies; return (first, last) of the missing entries."""
-        missing, following = None, self.released_index + 1
-        found = [
+        """End a recovery: index the copies whose originals were in released segments.
+
+        These copies must cover all live entries up to `elsewhere`. If they do not, return the first and
+        the last index of the first gap.
+        """
+        live_copies = [
             ref
             for base, ref in sorted(self.copied.items())
-            if self.released_index < base and ref.last_index <= self.elsewhere
+            if base > self.released_index and ref.last_index <= self.elsewhere
         ]
-        for ref in found:
-            if ref.base_index != following:
-                missing = following, ref.base_index - 1
-                break
-            following = ref.last_index + 1
-        if missing is None and following <= self.elsewhere:
-            missing = following, self.elsewhere
-        behind, self.by_base = self.by_base, {}
-        for ref in found:
+        gap = self._first_gap(live_copies)
+        # `by_base` is ordered by index, so the copies go in front of the other batches.
+        later_batches = self.by_base
+        self.by_base = {}
+        for ref in live_copies:
             self.place(ref)
-        self.by_base |= behind
+        self.by_base |= later_batches
         self.elsewhere = 0
         self.copied = {}
-        return missing
+        return gap
+
+    def _first_gap(self, copies: list[BatchRef]) -> tuple[int, int] | None:
+        """Return the first range of live indexes up to `elsewhere` that the sorted `copies` do not cover."""
+        expected = self.released_index + 1
+        for ref in copies:
+            if ref.base_index != expected:
+                return expected, ref.base_index - 1
+            expected = ref.last_index + 1
+        return (expected, self.elsewhere) if expected <= self.elsewhere else None

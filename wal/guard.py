@@ -6,7 +6,7 @@ A process can go on writing to a deleted file, and syncing it, but nobody will e
 from __future__ import annotations
 
 import os
-from typing import Final
+from typing import Final, NamedTuple
 
 from wal.errors import LostLogError
 from wal.log import Log
@@ -17,19 +17,27 @@ INTERVAL_NS: Final = 100_000_000
 into a deleted file. Each takes 40 µs where system calls are slow: less than a thousandth of a core."""
 
 
+class _FileId(NamedTuple):
+    """Identifies the file of a segment. The inode is 0 if the file is missing."""
+
+    number: int
+    device: int
+    inode: int
+
+
 class SegmentWatch:
     """Watches the current segment of one log."""
 
     def __init__(self, user: str) -> None:
         """`user` names the owner in the error, such as "the node"."""
         self._user = user
-        self._seen = (0, 0, 0)
-        """Segment number, device and inode of the file that the log is written to."""
+        self._seen = _FileId(0, 0, 0)
+        """The file that the log writes to, as the first check of its segment found it."""
 
     @property
     def number(self) -> int:
         """The segment of the last check. The replacement of a later one would go unnoticed."""
-        return self._seen[0]
+        return self._seen.number
 
     def check(self, log: Log) -> None:
         """Raise LostLogError if the file was removed or replaced. Call it once in `INTERVAL_NS`."""
@@ -38,15 +46,18 @@ class SegmentWatch:
         if not offset_of_position(end):
             return  # the first segment is being created
         name = segment_name(number)
-        path = f"{log.directory}/{name}"
         try:
-            found = os.stat(path)
-            seen = (number, found.st_dev, found.st_ino)
+            status = os.stat(f"{log.directory}/{name}")
+            found = _FileId(number, status.st_dev, status.st_ino)
         except FileNotFoundError, NotADirectoryError, PermissionError:
-            seen = (number, 0, int(log.has_segment(number)))  # a simulated disk has no inodes
-        if self._seen[0] != number and seen[2]:
-            self._seen = seen
-        elif seen != self._seen and number == number_of_position(log.written):
+            # A simulated disk has no real files, so ask the log's file system.
+            found = _FileId(number, device=0, inode=1 if log.has_segment(number) else 0)
+        is_new_segment = number != self._seen.number
+        if is_new_segment and found.inode:
+            self._seen = found
+            return
+        # If the log has moved on during this check, it may have released the segment itself.
+        if found != self._seen and number == number_of_position(log.written):
             raise LostLogError(
                 log.directory,
                 f"{name} was removed or replaced while {self._user} was running: no further"

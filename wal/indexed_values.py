@@ -23,7 +23,10 @@ class IndexedValues[Value](ValuesView[Value]):
         return reversed(self._values)
 
     def __getitem__(self, index: int) -> Value:
-        values, skip = (reversed(self), -index - 1) if index < 0 else (iter(self), index)
-        for value in islice(values, skip, None):
+        if index < 0:
+            from_index = islice(reversed(self), -index - 1, None)
+        else:
+            from_index = islice(self, index, None)
+        for value in from_index:
             return value
         raise IndexError(f"index {index} is out of range")

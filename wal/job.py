@@ -16,6 +16,8 @@ from wal.operations import Operation
 OWN_RECORD: Final = object()
 """Context of the log's own records. Their handles can be waited for. `Log.on_complete` gets them only if
 they fail."""
+NO_TIMEOUT: Final = -1
+"""With this timeout, `threading.Lock.acquire` waits without a limit."""
 
 
 class AppendHandle:
@@ -36,7 +38,7 @@ class AppendHandle:
         "remaining",
         "size",
         "synced",
-    )  # fmt: skip
+    )
 
     def __init__(self, records: Sequence[Record], context: object, *, again: bool = False) -> None:
         """Only `Committer.submit` and similar calls create handles."""
@@ -49,6 +51,7 @@ class AppendHandle:
         for record in self.records:
             self.size += frame_size(len(record.body))
         self.remaining = len(self.records) or 1
+        """Records that are not complete yet. A flush counts as one."""
         self.positions: list[int] = []
         self.context = context
         self.error: WalError | None = None
@@ -79,20 +82,21 @@ class AppendHandle:
         """
         if self._waiting is None:
             raise ValueError("an append with a context completes through on_complete, not wait()")
-        if not self._woken and is_finalizing():
-            raise ClosedLogError(
-                "Python is exiting, and this write is not durable; close the log first"
-            )
-        if not self._woken and not self.ends_within(
-            -1 if timeout_s in (None, -1) else as_timeout(timeout_s)
-        ):
-            raise TimeoutError(f"not durable after {timeout_s} s")
+        if not self._woken:
+            if is_finalizing():
+                raise ClosedLogError(
+                    "Python is exiting, and this write is not durable; close the log first"
+                )
+            seconds = NO_TIMEOUT if timeout_s in (None, NO_TIMEOUT) else as_timeout(timeout_s)
+            if not self.ends_within(seconds):
+                raise TimeoutError(f"not durable after {timeout_s} s")
         if self.error is not None:
             raise self.error
 
     def ends_within(self, seconds: float) -> bool:
         """Wait at most this long, and tell whether the handle has completed or failed."""
-        if self._woken or self._waiting is None or is_finalizing():  # then no thread can end it
+        # While Python exits, the log's thread no longer runs, so waiting cannot help.
+        if self._woken or self._waiting is None or is_finalizing():
             return self._woken
         if self._waiting.acquire(True, seconds):
             self._waiting.release()  # for other waiting threads
@@ -163,9 +167,10 @@ class Head:
         self.dirty = 0
 
     def add_frame(self, record: Record, buffers: list[Buffer]) -> None:
-        """Add the frame of a record to `buffers`, and move behind it."""
+        """Add the frame of a record to `buffers`, and move the head to the end of that frame."""
         length = FRAME_BYTES_MIN + len(record.body)
-        start = frame_head(self.uid, self.sequence, self.durable, length, record.header)
-        buffers.extend(part for part in (start, record.body, padding_for(length)) if part)
+        headers = frame_head(self.uid, self.sequence, self.durable, length, record.header)
+        parts = (headers, record.body, padding_for(length))
+        buffers.extend(part for part in parts if part)
         self.sequence += 1
         self.offset += frame_size(len(record.body))

@@ -1,4 +1,4 @@
-"""A write-ahead log: open, append, read back, release, stop. `wal.plain` is a simpler face of it.
+"""A write-ahead log: open, append, read back, release, stop. `wal.plain` is a simpler interface to it.
 
 In short:
 
@@ -87,11 +87,12 @@ _DRIVERS: Final[Mapping[DriverName, MakeDriver]] = {
 
 
 def _no_clock() -> int:
+    """Return 0. This is the clock of a log that was opened without one."""
     return 0
 
 
-def _nobody(handles: Sequence[AppendHandle]) -> None:
-    del handles  # the caller did not ask for progress
+def _ignore_handles(handles: Sequence[AppendHandle]) -> None:
+    """Do nothing. This is `Log.on_complete` until the owner sets it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,10 +128,8 @@ class OpenOptions:
         as_number("known_end", self.known_end)
         for name in ("make_driver", "draw_uid", "clock", "make_group", "on_progress"):
             value = getattr(self, name)
-            if not callable(value) and (name, value) not in (
-                ("make_driver", None),
-                ("on_progress", None),
-            ):
+            is_omitted = value is None and name in ("make_driver", "on_progress")
+            if not callable(value) and not is_omitted:
                 raise wrong_type(name, "a function", value)
 
 
@@ -182,7 +181,7 @@ class Log:
         self.directory = directory
         self.identity = runner.committer.chain.identity
         """The owner of the log."""
-        self.on_complete: OnComplete = _nobody
+        self.on_complete: OnComplete = _ignore_handles
         """Called with completed (or failed) handles that have a context, on the driver's thread.
 
         If one of the log's own records fails, this gets its handle with `error` set.
@@ -196,8 +195,10 @@ class Log:
         self._missing = missing
         self._saves_reserve = options.saves_reserve
         self.look_at_disk()  # before the driver, which prepares space at once
-        usual = _DRIVERS["inline" if is_finalizing() else self.policy.driver]
-        self._driver = (options.make_driver or usual)(runner, self._completed)
+        # No thread can start while Python exits.
+        driver_name: DriverName = "inline" if is_finalizing() else self.policy.driver
+        make_driver = options.make_driver or _DRIVERS[driver_name]
+        self._driver = make_driver(runner, self._report_completed)
 
     @classmethod
     def open(
@@ -215,7 +216,7 @@ class Log:
         asked for and the file system cannot do.
         """
         options = options or OpenOptions()
-        _check_opening(fs, identity, options)
+        _check_open_arguments(fs, identity, options)
         directory = as_path("directory", directory)
         fs.mkdirs(directory)
         with ExitStack() as undo:
@@ -232,9 +233,8 @@ class Log:
             if options.recovery == "strict":
                 refuse_torn(found)
             _clean_end(fs, found, options.policy.reserve)
-            policy, missing = with_fallbacks(
-                options.policy, _present(fs, directory, options.policy)
-            )
+            capabilities = _capabilities_for(fs, directory, options.policy)
+            policy, missing = with_fallbacks(options.policy, capabilities)
             committer = _committer_at(found, identity, replace(options, policy=policy))
             io = SegmentIO(fs, directory, policy)
             if getattr(fs, "has_slow_unlink", False):
@@ -245,7 +245,7 @@ class Log:
             log = cls(fs, directory, lock, runner, options=options, missing=missing)
             undo.callback(log._driver.close)
             if options.saves_reserve and found.number and log.is_reserve_low:
-                log.flush(OWN_RECORD)
+                log.flush(OWN_RECORD)  # an OPEN record at each start would use up the reserve
             else:
                 log.append([record_of(RecordHeader(Kind.OPEN))], context=OWN_RECORD)
             undo.pop_all()
@@ -283,14 +283,14 @@ class Log:
         The arguments are not checked, so this is for `wal.plain`.
         """
         committer = self._committer
-        first = committer.queue.next_index(
-            group
-        )  # a counter of the caller could fall behind at a Ctrl-C
+        # The queue supplies the index. A counter of the caller could fall behind at a Ctrl-C.
+        first = committer.queue.next_index(group)
         batch = batch_of_bytes(group, term, first, entries)
         queued = committer.queue.queued_bytes
         if queued and queued + len(batch.body) > committer.policy.queue_bytes_max:
             return None
-        return self._driver.submit(partial(committer.insist, (batch,), None)), first
+        handle = self._driver.submit(partial(committer.insist, (batch,), None))
+        return handle, first
 
     def insist(self, records: Sequence[Record], on_queued: Callable[[], None]) -> AppendHandle:
         """Queue records of this package even if the queue is full.
@@ -299,11 +299,11 @@ class Log:
         """
 
         def submit() -> AppendHandle:
-            queued = self._committer.queue.queued_bytes
+            bytes_before = self._committer.queue.queued_bytes
             try:
                 return self._committer.insist(records, None)
             finally:
-                if self._committer.queue.queued_bytes > queued:
+                if self._committer.queue.queued_bytes > bytes_before:
                     on_queued()
 
         return self._driver.submit(submit)
@@ -314,9 +314,9 @@ class Log:
 
         def withdraw() -> AppendHandle:
             victims.extend(self._committer.withdraw(error))
-            return AppendHandle((), None)
+            return AppendHandle((), None)  # unused, but `Driver.submit` expects a handle
 
-        self._driver.submit(withdraw)
+        self._driver.submit(withdraw)  # runs it under the driver's lock
         for handle in victims:
             handle.wake_waiter()
         return bool(victims)
@@ -342,7 +342,7 @@ class Log:
         """
         if not isinstance(policy, SyncPolicy):
             raise wrong_type("policy", "a SyncPolicy", policy)
-        present = set(CAPABILITIES) - {each.capability for each in self._missing}
+        present = set(CAPABILITIES) - {missing.capability for missing in self._missing}
         policy, _ = with_fallbacks(policy, present)
         if fixed := fixed_changes(self.policy, policy):
             raise ValueError(f"a running log cannot change {', '.join(fixed)}; open it again")
@@ -393,10 +393,13 @@ class Log:
             self._check_readable(ref)
             return self._reader.read(group, ref)
         except (FrameError, FileNotFoundError) as error:
-            # The thread may have released the segment meanwhile.
+            # Rule out two harmless causes before reporting corruption: the log's thread may have
+            # released the segment during the read, or the caller may have named the wrong group.
             self._check_readable(ref)
             groups = self._committer.groups.copy()
-            owners = [n for n, log in groups.items() if log.by_base.get(ref.base_index) == ref]
+            owners = [
+                owner for owner, log in groups.items() if log.by_base.get(ref.base_index) == ref
+            ]
             if owners and group not in owners:
                 raise ValueError(f"that batch belongs to group {owners[0]}, not {group}") from None
             raise CorruptLogError(
@@ -407,6 +410,7 @@ class Log:
             ) from None
 
     def _check_readable(self, ref: BatchRef) -> None:
+        """Raise if the log is closed, or the segment with this batch was released."""
         if self._closed:
             raise ClosedLogError("the log is closed")
         number = number_of_position(ref.position)
@@ -504,9 +508,10 @@ class Log:
 
     def stats(self) -> LogStats:
         """Return counters and latencies."""
-        runner, committer = self._runner, self._committer
+        runner = self._runner
+        committer = self._committer
         head = committer.head
-        half, most = runner.times.quantiles(0.5, 0.99)
+        p50_ns, p99_ns = runner.times.quantiles(0.5, 0.99)
         return LogStats(
             syncs=runner.syncs,
             jobs=runner.jobs,
@@ -518,15 +523,15 @@ class Log:
             spares=len(committer.pool),
             head=head.position,
             durable=head.durable,
-            sync_p50_ns=half,
-            sync_p99_ns=most,
+            sync_p50_ns=p50_ns,
+            sync_p99_ns=p99_ns,
             sync_ns=runner.sync_ns,
             disk_full=self.disk_full,
             segments_released=committer.chain.released,
             segments_recycled=committer.chain.recycled,
             bytes_copied=committer.builder.bytes_copied,
-            sync_entries=_trimmed(runner.sync_entries),
-            sync_latency_us=_trimmed(runner.sync_latency_us),
+            sync_entries=_without_empty_end(runner.sync_entries),
+            sync_latency_us=_without_empty_end(runner.sync_latency_us),
             missing=self._missing,
         )
 
@@ -540,22 +545,34 @@ class Log:
         if self._closed:
             return False
         try:
-            with suppress(PoisonedLogError):  # then the state below says so
-                is_saving = self._saves_reserve and self.disk_full and self.is_reserve_low
-                end = self._committer.finish if is_saving else self._committer.seal
-                self._driver.submit(partial(end, OWN_RECORD))
+            self._queue_last_write()
             if self.disk_full:
                 self._driver.retry()
             self._driver.close()
-            if (deleter := self._runner.io.deleter) and not deleter.wait() and deleter.failure:
+            if not self._await_deletions():
                 return False
             head = self._committer.head
-            running = self._committer.state is CommitterState.RUNNING
-            return running and head.durable == head.position and self._write_sealed(head.position)
+            is_running = self._committer.state is CommitterState.RUNNING
+            if not is_running or head.durable != head.position:
+                return False
+            return self._write_sealed(head.position)
         finally:
-            self._release()
+            self._close()
+
+    def _queue_last_write(self) -> None:
+        """Queue the SEAL record, or only a flush if the rest of the reserve must be saved."""
+        must_save_reserve = self._saves_reserve and self.disk_full and self.is_reserve_low
+        queue_last = self._committer.finish if must_save_reserve else self._committer.seal
+        with suppress(PoisonedLogError):  # `seal_and_close` finds that in the committer's state
+            self._driver.submit(partial(queue_last, OWN_RECORD))
+
+    def _await_deletions(self) -> bool:
+        """Wait for the pending deletions. Return False if one has failed, except for lack of space."""
+        deleter = self._runner.io.deleter
+        return deleter is None or deleter.wait() or deleter.failure is None
 
     def _write_sealed(self, end: int) -> bool:
+        """Write the file that proves a clean stop at `end`. Return False if the disk has no space for it."""
         try:
             write_sealed(self._fs, self.directory, end)
         except OSError as error:
@@ -571,39 +588,42 @@ class Log:
         try:
             self._driver.close()
         finally:
-            self._release()
+            self._close()
 
     def disown(self) -> None:
         """In a forked child, close the inherited lock. The parent keeps the log, and the child must not use it."""
         if not self._closed:
             self._lock.release()
 
-    def _release(self) -> None:
-        """Close the files, and end the waits of other threads."""
+    def _close(self) -> None:
+        """Fail the unfinished handles, close the files, and unlock the directory."""
         self._closed = True
         try:
             victims = self._committer.close()
             for handle in victims:
                 handle.wake_waiter()
             if victims:
-                self._completed(victims)
+                self._report_completed(victims)
             self._reader.close()
             if deleter := self._runner.io.deleter:
                 deleter.close()  # the next owner of the directory may reuse a spare file
         finally:
             self._lock.release()
 
-    def _completed(self, handles: Sequence[AppendHandle]) -> None:
-        told = []
+    def _report_completed(self, handles: Sequence[AppendHandle]) -> None:
+        """Call `on_complete` with the handles that have a context. The log's own count only if they failed."""
+        reported = []
         for handle in handles:
-            context = handle.context
-            if context is not None and (context is not OWN_RECORD or handle.error is not None):
-                told.append(handle)
-        if told:
-            self.on_complete(told)
+            if handle.context is None:
+                continue
+            if handle.context is not OWN_RECORD or handle.error is not None:
+                reported.append(handle)
+        if reported:
+            self.on_complete(reported)
 
 
-def _check_opening(fs: Filesystem, identity: LogIdentity, options: OpenOptions) -> None:
+def _check_open_arguments(fs: Filesystem, identity: LogIdentity, options: OpenOptions) -> None:
+    """Raise TypeError or ValueError for a wrong argument of `Log.open`, before any file changes."""
     check_filesystem(fs)
     if not isinstance(identity, LogIdentity):
         raise wrong_type("the log's identity", "a LogIdentity", identity)
@@ -611,11 +631,12 @@ def _check_opening(fs: Filesystem, identity: LogIdentity, options: OpenOptions) 
         raise wrong_type("options", "OpenOptions", options)
     if options.policy.gather_us and options.clock is _no_clock:
         raise ValueError("a policy with gather_us needs OpenOptions.clock")
-    if not isinstance(now := options.clock(), Integral):
+    now = options.clock()
+    if not isinstance(now, Integral):
         raise wrong_type("the result of clock", "an integer, as from time.monotonic_ns", now)
 
 
-def _trimmed(buckets: Sequence[int]) -> tuple[int, ...]:
+def _without_empty_end(buckets: Sequence[int]) -> tuple[int, ...]:
     """Return the buckets up to the last one that is not empty."""
     used = len(buckets)
     while used and not buckets[used - 1]:
@@ -623,8 +644,8 @@ def _trimmed(buckets: Sequence[int]) -> tuple[int, ...]:
     return tuple(buckets[:used])
 
 
-def _present(fs: Filesystem, directory: str, policy: SyncPolicy) -> frozenset[Capability]:
-    """Return what a file system can do, as far as the policy needs it."""
+def _capabilities_for(fs: Filesystem, directory: str, policy: SyncPolicy) -> frozenset[Capability]:
+    """Return what a file system can do. It is only probed if the policy needs something special."""
     if not needs(policy):
         return frozenset()
     if isinstance(fs, TunableFilesystem):
@@ -645,15 +666,22 @@ def _committer_at(found: Recovered, identity: LogIdentity, options: OpenOptions)
     head = Head(sequence=found.sequence)
     sizes = dict(found.segments)
     if found.number:
-        head.number, head.uid = found.number, found.uid
+        head.number = found.number
+        head.uid = found.uid
         head.offset = offset_of_position(found.end)
         head.filled_to = sizes.pop(found.number)
         head.durable = found.end
         head.oldest = min(found.segments)
     return Committer(
-        options.policy, identity, head, groups, options.draw_uid,
-        segment_sizes=sizes, make_group=options.make_group, remedy=options.remedy,
-    )  # fmt: skip
+        options.policy,
+        identity,
+        head,
+        groups,
+        options.draw_uid,
+        segment_sizes=sizes,
+        make_group=options.make_group,
+        remedy=options.remedy,
+    )
 
 
 def _find_spares(fs: Filesystem, directory: str, committer: Committer, io: SegmentIO) -> None:
@@ -664,5 +692,6 @@ def _find_spares(fs: Filesystem, directory: str, committer: Committer, io: Segme
         with closing(fs.open_read(f"{directory}/{name}")) as file:
             spare = Spare(name, file.size())
         # A spare whose preparation found no space must not count as the reserve.
-        if 2 * spare.size < committer.pool.reserve_bytes or not committer.pool.add(spare):
+        is_too_small = 2 * spare.size < committer.pool.reserve_bytes
+        if is_too_small or not committer.pool.add(spare):
             io.perform(Unlink(name))

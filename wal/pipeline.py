@@ -19,13 +19,23 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from sys import is_finalizing
+from typing import NamedTuple
 
 from wal.committer import CommitterState
 from wal.common.mutex import Mutex
-from wal.driver import JobRunner, OnComplete, take_over
+from wal.driver import Failure, JobRunner, OnComplete, take_over
 from wal.job import AppendHandle, Job
 from wal.operations import Operation, Sync
 from wal.shutdown import settle_at_exit
+
+
+class _Written(NamedTuple):
+    """A job that is written, and waits for the syncing thread."""
+
+    job: Job
+    sync: Sync | None
+    """Its last operation; None if it needs no sync."""
+    started_ns: int
 
 
 def split_sync(job: Job) -> tuple[tuple[Operation, ...], Sync | None]:
@@ -45,10 +55,10 @@ class PipelineDriver:
         self._on_complete = on_complete
         self._lock = Mutex()
         self._condition = threading.Condition(self._lock)
-        self._written: deque[tuple[Job, Sync | None, int]] = deque()
-        """Jobs that wait for a sync, and when each began (ns). At most `JOBS_MAX`."""
+        self._written: deque[_Written] = deque()
+        """At most `JOBS_MAX` jobs, oldest first."""
         self._closing = False
-        self._sleeps = False
+        self._is_sleeping = False
         """Whether the writing thread has found no job under way or due, and no call has woken it since."""
         self._ended = False
         """Whether the writing thread has ended."""
@@ -66,7 +76,7 @@ class PipelineDriver:
             return take_over(self._runner, self._on_complete, self._lock).submit(submit)
         with self._lock:  # Ctrl-C inside `Condition.__enter__` would leave it locked
             handle = submit()
-            self._sleeps = False
+            self._is_sleeping = False
             self._condition.notify_all()
         return handle
 
@@ -77,7 +87,7 @@ class PipelineDriver:
             return
         with self._condition:
             self._runner.committer.retry()
-            self._sleeps = False
+            self._is_sleeping = False
             self._condition.notify_all()
 
     def close(self) -> None:
@@ -95,9 +105,10 @@ class PipelineDriver:
     def is_settled(self) -> bool:
         """See `wal.shutdown.Writer`."""
         with self._lock:
-            return self._sleeps or self._ended
+            return self._is_sleeping or self._ended
 
     def _guarded(self, work: Callable[[], None]) -> None:
+        """Run one of the threads. If it fails, poison the log, and end the other thread too."""
         try:
             work()
         except BaseException as error:
@@ -106,10 +117,11 @@ class PipelineDriver:
                 victims = self._runner.committer.poison(f"the log's thread failed: {error!r}")
                 self._ended = True
                 self._condition.notify_all()
-            self._tell(victims)
+            self._report(victims)
             raise
 
-    def _tell(self, handles: list[AppendHandle]) -> None:
+    def _report(self, handles: list[AppendHandle]) -> None:
+        """Tell the waiting threads and the owner that these handles have completed or failed."""
         for handle in handles:
             handle.wake_waiter()
         if handles:
@@ -118,6 +130,7 @@ class PipelineDriver:
     # ---- the writing thread --------------------------------------------------------------
 
     def _write(self) -> None:
+        """Perform each job up to its last sync, and pass it to the syncing thread."""
         runner = self._runner
         while (job := self._await_job()) is not None:
             started_ns = runner.clock()
@@ -126,16 +139,19 @@ class PipelineDriver:
             victims: list[AppendHandle] = []
             with self._condition:
                 if runner.committer.state is CommitterState.POISONED:
-                    continue  # a sync failed meanwhile, and so did this job
+                    continue  # a sync has failed meanwhile, which has failed this job too
                 if failure is None:
-                    self._written.append((job, sync, started_ns))
+                    self._written.append(_Written(job, sync, started_ns))
                 else:
                     victims = runner.finish(job, failure)
                 self._condition.notify_all()
-            self._tell(victims)
+            self._report(victims)
 
-    def _open_for(self, sync: Sync | None) -> tuple[OSError, bool] | None:
-        """A flush writes nothing, so its file may be closed. Only this thread may open and close files."""
+    def _open_for(self, sync: Sync | None) -> Failure | None:
+        """Open the file that the syncing thread will sync, because only the writing thread may open files.
+
+        The file can still be closed here if the job is a flush, which writes nothing.
+        """
         try:
             if sync is not None:
                 self._runner.io.open_for(sync)
@@ -144,43 +160,46 @@ class PipelineDriver:
         return None
 
     def _await_job(self) -> Job | None:
+        """Sleep until the committer has a job, and return it. Return None when the log closes and is idle."""
         runner = self._runner
         with self._condition:
             while True:
                 now_ns = None if self._closing else runner.clock()
                 job = runner.committer.next_job(now_ns)
-                self._sleeps = not runner.committer.has_job
+                self._is_sleeping = not runner.committer.has_job
                 if job is not None:
                     return job
                 if self._closing and runner.committer.is_idle:
                     self._ended = True
                     self._condition.notify_all()
                     return None
-                self._condition.wait(runner.patience_s(now_ns))
+                self._condition.wait(runner.gather_timeout_s(now_ns))
 
     # ---- the syncing thread --------------------------------------------------------------
 
     def _sync(self) -> None:
+        """Complete all written jobs with one sync, again and again until the log closes."""
         runner = self._runner
-        while jobs := self._await_written():
-            marker, _, _ = jobs[-1]
-            sync = next((sync for _, sync, _ in reversed(jobs) if sync is not None), None)
-            failure = runner.perform_each([] if sync is None else [sync])
-            began_ns = jobs[0][2]
+        while waiting := self._await_written():
+            jobs = [written.job for written in waiting]
+            requested = [written.sync for written in waiting if written.sync is not None]
+            performed = requested[
+                -1:
+            ]  # all are for the same file, so the last one covers the others
+            failure = runner.perform_each(performed)
             with self._condition:
                 if runner.committer.state is CommitterState.POISONED:
-                    continue  # a write failed meanwhile, so later data is not acknowledged
-                handles = runner.finish(marker, failure)
+                    continue  # a write has failed meanwhile, which has failed these jobs too
+                handles = runner.finish(jobs[-1], failure)
                 if failure is None:
-                    done = [job for job, _, _ in jobs]
-                    spared = sum(each is not None for _, each, _ in jobs) - (sync is not None)
-                    syncs = sum(job.syncs for job in done) - spared
-                    runner.count(done, syncs, runner.clock() - began_ns)
+                    skipped = len(requested) - len(performed)
+                    syncs = sum(job.syncs for job in jobs) - skipped
+                    runner.count(jobs, syncs, runner.clock() - waiting[0].started_ns)
                 self._condition.notify_all()
-            self._tell(handles)
+            self._report(handles)
 
-    def _await_written(self) -> list[tuple[Job, Sync | None, int]]:
-        """Return the jobs that wait for a sync; the last one marks the end. None when the log closes."""
+    def _await_written(self) -> list[_Written]:
+        """Wait for written jobs, and take them all. The list is empty once the writing thread has ended."""
         with self._condition:
             while not self._written and not self._ended:
                 self._condition.wait()

@@ -5,8 +5,8 @@ Theory of operation
 This is a `Log` with one group and one term. Each call that appends is one batch, so it is atomic. A lock
 orders the calls, and they wait for the disk outside of it, so threads share their syncs.
 
-A `Log` releases only whole batches, and its sparse index knows few of their borders. So `trim` releases up to
-the nearest known border. If that is not the exact index, it stores the index as the group's configuration,
+A `Log` releases only whole batches, and its sparse index knows few of their boundaries. So `trim` releases up to
+the nearest known boundary. If that is not the exact index, it stores the index as the group's configuration,
 which every checkpoint and every tool carries along.
 
 When a full disk has left little of the reserve, the rest is kept for releases that free a segment. Other trims
@@ -96,7 +96,7 @@ def open_wal(
     fs = OsFilesystem() if fs is None else fs
     check_filesystem(fs)
     advice = "give open_wal a directory of its own"
-    for inner in ("wal", "n1/wal"):
+    for inner in ("wal", "n1/wal"):  # where a node and a cluster keep their logs
         if fs.exists(f"{path}/{inner}/{LOCK_NAME}") and not fs.exists(f"{path}/{LOCK_NAME}"):
             raise IdentityMismatchError(f"{path} already holds a log in {inner}/; {advice}")
     try:
@@ -108,7 +108,8 @@ def open_wal(
             f"{path} holds the log of a node or of another owner; {advice}"
         ) from error
     try:
-        return Wal(log, fs, trimmed=found.bookmark.trimmed_index if found.bookmark else 0)
+        trimmed = found.bookmark.trimmed_index if found.bookmark else 0
+        return Wal(log, fs, trimmed=trimmed)
     except BaseException:
         log.abort()
         raise
@@ -130,7 +131,7 @@ class Wal:
         self.raw = log
         """The underlying `Log`, for its policy and counters. Do not write to it."""
         self._lock = Mutex()
-        self._closed = ""
+        self._closed_reason = ""
         """Why the log takes no more calls; empty while it is open."""
         self._records = Records(log, fs, trimmed, self._check_open)
         self._guard = FileGuard(log, fs, self._records)
@@ -180,7 +181,8 @@ class Wal:
     def append_many(self, records: Iterable[Buffer], *, timeout_s: float | None = None) -> range:
         """Store records with one sync, and return their indexes. A crash keeps all of them or none."""
         deadline_ns = _deadline(timeout_s)
-        if not (entries := as_bytes_list("records", records)):
+        entries = as_bytes_list("records", records)
+        if not entries:
             self._check_open()
             return range(0)
         handle, first = self._enqueue(entries, deadline_ns)
@@ -193,7 +195,8 @@ class Wal:
         `replay` shows them after their `wait`, a later `append` or a `flush`. If they fail and no `wait`
         reports it, the next call that appends, flushes or closes raises their error.
         """
-        if not (entries := as_bytes_list("records", records)):
+        entries = as_bytes_list("records", records)
+        if not entries:
             raise ValueError("records must not be empty")
         handle, first = self._enqueue(entries, None, is_awaited=False)
         return PendingAppend(self, handle, range(first, first + len(entries)))
@@ -216,7 +219,8 @@ class Wal:
         and CorruptLogError instead of returning damaged bytes.
         """
         self._check_open()
-        if not (index := self._records.as_index("index", index, self._records.last)):
+        index = self._records.as_index("index", index, self._records.last)
+        if index == 0:
             raise ValueError("index 0 does not exist; records are numbered from 1")
         return self._records.read(index)
 
@@ -231,22 +235,27 @@ class Wal:
         deadline_ns = _deadline(timeout_s)
         self._check_open()
         index = 1 if start is None else self._records.as_start(start)
-        while (found := next(self._records.between(index, self._records.last), None)) is None:
+        while True:
+            found = next(self._records.between(index, self._records.last), None)
+            if found is not None:
+                return found
             self._await_record(index, deadline_ns)
-        return found
 
     def trim(self, index: int, *, timeout_s: float | None = None) -> None:
         """Remove all records up to and including `index`. Their indexes are never used again."""
         deadline_ns = _deadline(timeout_s)
         index = self._records.as_index("index", index, self._records.last)
         if self.raw.is_reserve_low:
-            with suppress(DiskFullError):
+            with suppress(
+                DiskFullError
+            ):  # try to refill the reserve; a trim also works without that
                 self._drain(deadline_ns)
         with self._locked():
             self._check_writable()
             # A repeated trim is written again, because the first one may have been interrupted.
             index = max(index, self._records.trimmed)
-            if self.raw.disk_full and self.raw.is_reserve_low and not self._frees_segment(index):
+            must_save_reserve = self.raw.disk_full and self.raw.is_reserve_low
+            if must_save_reserve and not self._frees_segment(index):
                 if not self._guard.store_trim(index):
                     raise self._no_space("nothing was trimmed, because that would free no segment")
                 return
@@ -254,7 +263,7 @@ class Wal:
         self._wait(handle, deadline_ns)
         with self._locked():
             self._guard.update_bookmark()
-            self._advance(0)
+            self._guard.before_acknowledging(self._closed_reason)
 
     def flush(self, *, timeout_s: float | None = None) -> None:
         """Make all earlier changes durable, also with the policy "buffered"."""
@@ -262,7 +271,8 @@ class Wal:
         with self._locked():
             self._check_writable()
             self._check_submitted()
-            handle, last = self.raw.flush(), self.raw.next_index(GROUP) - 1
+            handle = self.raw.flush()
+            last = self.raw.next_index(GROUP) - 1
             self._guard.check_next_time()
         self._acknowledge(handle, last, deadline_ns)
 
@@ -276,28 +286,32 @@ class Wal:
         Raises the unreported error of a `submit`, and that of a buffered log that cannot sync what it has
         acknowledged. Raises LostLogError if it is the first call to find the log's file deleted.
         """
-        failure, submitted = None, self._submitted
-        is_reported = self._guard.failure is not None
+        failure = None
+        submitted = self._submitted
+        was_loss_reported = self._guard.failure is not None
         try:
             with suppress(ClosedLogError):
                 self.flush()  # Ctrl-C may end this wait; the directory then stays locked
         except WalError as error:
             failure = error
         with self._locked():
-            if self._closed:
+            if self._closed_reason:
                 return
-            self._closed = "the log is closed"
+            self._closed_reason = "the log is closed"
             _open_logs.discard(self)
             self._records.wake_readers()
             self._guard.close()
             is_sealed = self._guard.failure is None and self.raw.seal_and_close()
             self.raw.abort()
+        if failure is None:
+            return
         if isinstance(failure, LostLogError):
-            if is_reported:
-                return
-            raise failure
-        is_dropped = submitted is not None and not submitted.complete
-        if failure and (is_dropped or (not is_sealed and self.raw.policy.commit == "buffered")):
+            must_report = not was_loss_reported
+        else:
+            has_lost_submit = submitted is not None and not submitted.complete
+            may_lose_acknowledged = not is_sealed and self.raw.policy.commit == "buffered"
+            must_report = has_lost_submit or may_lose_acknowledged
+        if must_report:
             raise failure
 
     # ---- writing -------------------------------------------------------------------------
@@ -305,16 +319,20 @@ class Wal:
     def _enqueue(
         self, entries: list[bytes], deadline_ns: int | None, *, is_awaited: bool = True
     ) -> tuple[AppendHandle, int]:
-        """Queue a batch. Return its handle and its first index."""
+        """Queue a batch, and return its handle and its first index. If the queue is full, wait for room.
+
+        A batch that the caller does not wait for is remembered, so that a later call can report its failure.
+        """
         if self.raw.disk_full:  # the reserve is kept for `trim`
             self._drain(deadline_ns)
         while True:
             with self._locked():
-                if self._closed or self._guard.failure:
+                if self._closed_reason or self._guard.failure:
                     self._check_writable()
                 if self._submitted is not None:
                     self._check_submitted()
-                if queued := self.raw.append_entries(GROUP, TERM, entries):
+                queued = self.raw.append_entries(GROUP, TERM, entries)
+                if queued is not None:
                     if not is_awaited:
                         self._submitted, _ = queued
                     return queued
@@ -324,7 +342,7 @@ class Wal:
         """Wait until the queue is written. Raise DiskFullError if the disk has no space for more."""
         with self._locked():
             self._check_writable()
-            self._look_for_space()
+            self._retry_for_space()
             probe = self.raw.flush()
         with suppress(DiskFullError):
             self._wait(probe, deadline_ns)
@@ -332,9 +350,15 @@ class Wal:
             raise self._no_space("this call stored nothing")
 
     def _check_submitted(self) -> None:
-        """Report once that submitted records have failed, so that nothing is stored behind a hole unnoticed."""
+        """Raise the error of the newest `submit` if it has failed, but only once.
+
+        Otherwise the caller could store later records without noticing that earlier ones are missing.
+        """
         handle = self._submitted
-        if handle is None or (handle.remaining and handle.error is None):
+        if handle is None:
+            return
+        is_pending = handle.remaining > 0 and handle.error is None
+        if is_pending:
             return
         self._submitted = None
         if isinstance(handle.error, DiskFullError):
@@ -346,31 +370,43 @@ class Wal:
             raise handle.error
 
     def _enqueue_trim(self, index: int) -> AppendHandle:
-        border = index
+        """Queue the records that trim the log up to `index`. The caller holds the lock.
+
+        A release must end at a batch boundary that the sparse index knows. If the nearest one is before `index`,
+        a hard state stores the exact index.
+        """
+        boundary = index
         if index < self._records.last:
-            border = self._records.span_of(index + 1)[0] - 1
+            first_kept, _ = self._records.span_of(index + 1)
+            boundary = first_kept - 1
         records = []
-        if border < index:
+        if boundary < index:
             records.append(hard_state_record(GROUP, TERM, 0, index.to_bytes(8, "little")))
-        if border == index or border > self.raw.group(GROUP).released_index:
-            records.append(release_record(GROUP, border, TERM))
-            self._look_at_disk()
+        if boundary == index or boundary > self.raw.group(GROUP).released_index:
+            records.append(release_record(GROUP, boundary, TERM))
+            self._check_free_space()
 
         def note_trim() -> None:
-            # Before a segment is recycled: a replay would take that for damage.
+            # Readers must learn of the trim before its segments are recycled. Otherwise a concurrent
+            # replay would find other data there, and report corruption.
             self._records.trimmed = index
 
         return self.raw.insist(records, note_trim)
 
     def _frees_segment(self, index: int) -> bool:
-        """Tell whether a trim may free a segment. One that empties the log lets a long segment end early."""
+        """Tell whether a trim up to `index` may free a segment.
+
+        A trim that empties the log always may, because the current segment can then end early and be released.
+        """
         released = self.raw.group(GROUP).released_index
         if index == self._records.last:
             return index > released
-        oldest, kept = self._records.span_of(released + 1)[1], self._records.span_of(index + 1)[1]
-        return number_of_position(kept) > number_of_position(oldest)
+        _, oldest_position = self._records.span_of(released + 1)
+        _, kept_position = self._records.span_of(index + 1)
+        return number_of_position(kept_position) > number_of_position(oldest_position)
 
     def _acknowledge(self, handle: AppendHandle, last: int, deadline_ns: int | None) -> None:
+        """Wait for a handle, then show the records up to `last` to readers. Raise if the write fails."""
         if handle.remaining:
             try:
                 self._wait(handle, deadline_ns)
@@ -385,7 +421,7 @@ class Wal:
 
     def _advance(self, last: int) -> None:
         """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
-        self._guard.before_acknowledging(self._closed)
+        self._guard.before_acknowledging(self._closed_reason)
         records = self._records
         if last > records.last:
             records.last = last
@@ -393,24 +429,33 @@ class Wal:
                 records.wake_readers()
 
     def _poll(self, handle: AppendHandle, last: int) -> bool:
-        """Tell whether a handle has ended, and acknowledge it if it is complete."""
+        """Tell whether a handle has completed or failed, without waiting. If complete, acknowledge up to `last`."""
         with self._locked():
             with suppress(LostLogError, PoisonedLogError):  # `wait` raises it
-                if not self._closed and (self.raw.waits_for_space or is_finalizing()):
-                    self._look_for_space()
+                # While Python exits, no thread writes. The retry then performs the queued jobs.
+                is_stuck = self.raw.waits_for_space or is_finalizing()
+                if is_stuck and not self._closed_reason:
+                    self._retry_for_space()
                 if not handle.complete:
                     return handle.error is not None
                 self._advance(last)
             return True
 
     def _wait(self, handle: AppendHandle, deadline_ns: int | None) -> None:
-        """Wait for a handle. A `Log` would wait for space forever; this tries once more and gives up."""
+        """Wait for a handle, and raise its error or TimeoutError.
+
+        On a full disk, a `Log` would wait for space forever. So this wakes up regularly to check for that.
+        It retries the write once, and then fails the queued appends with DiskFullError.
+        """
         has_retried = False
         while True:
-            left_s = _SPACE_CHECK_S if deadline_ns is None else (deadline_ns - monotonic_ns()) / 1e9
-            if handle.ends_within(_SPACE_CHECK_S if left_s >= _SPACE_CHECK_S else max(0, left_s)):
+            wait_s = _SPACE_CHECK_S
+            if deadline_ns is not None:
+                left_s = max(0, deadline_ns - monotonic_ns()) / 1e9
+                wait_s = min(wait_s, left_s)
+            if handle.ends_within(wait_s):
                 break
-            if left_s < _SPACE_CHECK_S:
+            if wait_s < _SPACE_CHECK_S:  # this wait has lasted until the deadline
                 raise TimeoutError(
                     f"{self.raw.directory}: the disk did not answer in time; the change may still be stored"
                 )
@@ -422,33 +467,40 @@ class Wal:
                     self.raw.retry()  # performs what was queued for the thread
                 if not self.raw.waits_for_space:
                     continue
-                if has_retried and not self.raw.withdraw(
-                    self._no_space("this call stored nothing")
-                ):
-                    raise self._no_space("the change stays queued and may still be stored")
+                if has_retried:
+                    has_withdrawn = self.raw.withdraw(self._no_space("this call stored nothing"))
+                    if not has_withdrawn:
+                        raise self._no_space("the change stays queued and may still be stored")
                 has_retried = True
-                self._look_for_space()
+                self._retry_for_space()
         if handle.error is not None:
             raise handle.error
 
-    def _look_for_space(self) -> None:
-        self._look_at_disk()
+    def _retry_for_space(self) -> None:
+        """Measure the free space, and let the log try again to prepare space and to write."""
+        self._check_free_space()
         self.raw.retry()
 
-    def _look_at_disk(self) -> None:
+    def _check_free_space(self) -> None:
+        """Let the log fit its segments to the free space. Raise LostLogError if its directory was deleted."""
         try:
             self.raw.look_at_disk()
         except FileNotFoundError:
-            self._guard.check_file()  # says that the directory was deleted
+            self._guard.check_file()  # raises the clearer error
             raise
 
     def _no_space(self, outcome: str) -> DiskFullError:
+        """Return the error for a full disk. `outcome` says what has happened to the change."""
         return DiskFullError(
             f"{self.raw.directory}: the disk is full; {outcome}. Free space, or trim more records"
         )
 
     def _locked(self) -> Mutex:
-        """Return the lock. While Python exits, a thread that holds it never runs again (`wal.shutdown`)."""
+        """Return the lock for a `with` statement.
+
+        While Python exits, a thread that holds the lock never runs again (`wal.shutdown`). Waiting for it would
+        hang, so this replaces the lock. It also refuses further writes, because that thread's change is half done.
+        """
         if is_finalizing() and self._lock.locked():
             self._lock = Mutex()
             self._guard.fail(STOPPED)
@@ -459,7 +511,7 @@ class Wal:
     def _await_record(self, index: int, deadline_ns: int | None) -> None:
         """Wait until a record at or behind `index` is acknowledged, or the log closes."""
         waiter = threading.Lock()
-        waiter.acquire()
+        waiter.acquire()  # `Records.wake_readers` releases it
         try:
             with self._locked():
                 self._check_open()
@@ -480,13 +532,14 @@ class Wal:
     # ---- refusing ------------------------------------------------------------------------
 
     def _check_writable(self) -> None:
+        """Raise if the log is closed, or has failed."""
         self._check_open()
         if self._guard.failure is not None:
             raise self._guard.failure.with_traceback(None)
 
     def _check_open(self) -> None:
-        if self._closed:
-            raise ClosedLogError(f"{self.raw.directory}: {self._closed}")
+        if self._closed_reason:
+            raise ClosedLogError(f"{self.raw.directory}: {self._closed_reason}")
 
 
 class PendingAppend:
@@ -494,7 +547,9 @@ class PendingAppend:
 
     def __init__(self, wal: Wal, handle: AppendHandle, indexes: range) -> None:
         """Use `Wal.submit`."""
-        self._wal, self._handle, self._indexes = wal, handle, indexes
+        self._wal = wal
+        self._handle = handle
+        self._indexes = indexes
 
     @property
     def done(self) -> bool:
@@ -508,15 +563,19 @@ class PendingAppend:
 
 
 def _deadline(timeout_s: float | None) -> int | None:
+    """Return the monotonic time (ns) at which a timeout ends; None for no timeout."""
     return None if timeout_s is None else monotonic_ns() + int(as_timeout(timeout_s) * 1e9)
 
 
 def _disown_after_fork() -> None:
-    """A child has no writer thread. It must neither write to its parent's logs nor keep them locked."""
+    """Close the inherited logs in a forked child.
+
+    The child has no writer thread. It must neither write to its parent's logs nor keep them locked.
+    """
     while _open_logs:
         wal = _open_logs.pop()
         wal._lock = Mutex()
-        wal._closed = "the log belongs to the parent process; open a log after the fork"
+        wal._closed_reason = "the log belongs to the parent process; open a log after the fork"
         wal.raw.disown()
 
 

@@ -30,19 +30,25 @@ class FileGuard:
         """Nothing is checked or written before the first `check_file`."""
         self.failure: WalError | None = None
         """Why the log takes no more writes, if the `Log` below does not know that."""
-        self._log, self._records = log, records
-        self._watch, self._check_at_ns = SegmentWatch("the program"), 0
-        self._bookmark, self._noted_end = BookmarkFile(fs, log.directory), 0
+        self._log = log
+        self._records = records
+        self._watch = SegmentWatch("the program")
+        self._check_at_ns = 0
+        self._bookmark = BookmarkFile(fs, log.directory)
+        self._noted_end = 0
+        """The durable position that was last written to the bookmark."""
 
-    def before_acknowledging(self, closed: str) -> None:
-        """Raise the reason why nothing may be acknowledged, if there is one.
+    def before_acknowledging(self, closed_reason: str) -> None:
+        """Make sure that a write may be acknowledged, and note its end in the bookmark.
 
-        `closed` is not empty once the log is closed. Its file is then no longer checked.
+        Raises if the log has failed, or its file is gone. Once the log has a `closed_reason`, its file is no
+        longer checked.
         """
         if self.failure is not None:
             raise self.failure.with_traceback(None)
         is_new_segment = number_of_position(self._log.written) != self._watch.number
-        if (is_new_segment or monotonic_ns() >= self._check_at_ns) and not closed:
+        is_check_due = is_new_segment or monotonic_ns() >= self._check_at_ns
+        if is_check_due and not closed_reason:
             self.check_file()
         elif self._log.durable != self._noted_end:
             self.update_bookmark()
@@ -55,7 +61,7 @@ class FileGuard:
         """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
         try:
             self._watch.check(self._log)
-            with suppress(OSError):  # as in `update_bookmark`
+            with suppress(OSError):  # the log works without a bookmark
                 self._bookmark.open(self._bookmark_now())
         except LostLogError as error:
             self.failure = error
@@ -65,7 +71,7 @@ class FileGuard:
         self._check_at_ns = monotonic_ns() + INTERVAL_NS
 
     def update_bookmark(self) -> None:
-        """Note the present ends of the log, without a sync."""
+        """Write the durable position, the last index and the trimmed index to the bookmark, without a sync."""
         mark = self._bookmark_now()
         self._noted_end = mark.end
         try:
@@ -104,9 +110,14 @@ class FileGuard:
         self._bookmark.close()
 
     def _bookmark_now(self) -> Bookmark:
-        log, records = self._log, self._records
-        # After a loss, the next open must also miss what a buffered log has not synced.
+        """Return what the bookmark should say now."""
+        log = self._log
+        # If the file was deleted, the next open must report all acknowledged records as lost, including
+        # those that a buffered log has not synced.
         is_lost = isinstance(self.failure, LostLogError)
-        end = log.written if is_lost else log.durable  # first, so that the indexes cover it
-        last = max(records.last, log.group(GROUP).last_index)
-        return Bookmark(log.identity, end if offset_of_position(end) else 0, last, records.trimmed)
+        # The log's thread keeps writing. So read the position first: the last index must cover it.
+        end = log.written if is_lost else log.durable
+        last_index = max(self._records.last, log.group(GROUP).last_index)
+        if offset_of_position(end) == 0:
+            end = 0  # the first segment has no durable frame yet
+        return Bookmark(log.identity, end, last_index, self._records.trimmed)

@@ -19,7 +19,7 @@ TERM: Final = 1
 
 
 def trimmed_index(group: GroupLog) -> int:
-    """Return the index up to which the group of such a log was trimmed."""
+    """Return the index up to which a log of `open_wal` was trimmed. The configuration has the exact index."""
     return max(group.released_index, int.from_bytes(group.config, "little"))
 
 
@@ -38,25 +38,31 @@ class Records:
         """The index of the newest acknowledged record, even if it was trimmed."""
         self.waiters: set[threading.Lock] = set()
         """One held lock for each `read_next` that waits."""
-        self._lost, self._check_open = group.lost, check_open
+        self._lost = group.lost
+        self._check_open = check_open
         self._reader = BatchReader(fs, log.directory, self._position_before, lambda: self.trimmed)
 
     def count(self) -> int:
         """Return how many records are neither trimmed nor lost."""
         first = self.trimmed + 1
-        lost = sum(len(range(max(first, each.start), each.stop)) for each in self._lost)
-        return self.last + 1 - first - lost
+        count = self.last - first + 1
+        for lost in self._lost:
+            count -= max(0, lost.stop - max(first, lost.start))
+        return count
 
     def read(self, index: int) -> bytes:
         """Return an acknowledged record. Raises ReleasedError."""
         record = self._reader.read(index) if self.live_from(index) == index else None
-        if record is None or index <= self.trimmed:
+        if record is None or index <= self.trimmed:  # another thread may have trimmed it meanwhile
             self._check_open()
             raise self.released(index)
         return record
 
     def between(self, index: int, last: int) -> Iterator[tuple[int, bytes]]:
-        """Yield the live records from `index` to `last`."""
+        """Yield (index, record) for the live records from `index` to `last`.
+
+        The caller may trim or close the log between any two records, so both are checked for each.
+        """
         while (index := self.live_from(index)) <= last:
             self._check_open()
             for base, records in self._reader.read_from(index):
@@ -84,7 +90,7 @@ class Records:
                 waiter.release()
 
     def span_of(self, index: int) -> tuple[int, int]:
-        """Return base index and position of a batch at most 1 MiB before a record; zeros if it is released."""
+        """Return (base index, position) of the first batch in the span that has a record; zeros if it is released."""
         span = self._group().span_of(index)
         return (0, 0) if span is None else (span.base_index, span.position)
 
@@ -92,24 +98,26 @@ class Records:
         return self._group().position_before(index)
 
     def _group(self) -> SparseGroupLog:
-        """A new log has its group only after the first append."""
+        """Return the index of the log's group. It is not cached, because a new log has none before its first append."""
         group = self._log.group(GROUP)
         assert isinstance(group, SparseGroupLog)
         return group
 
     def as_index(self, name: str, value: int, highest: int) -> int:
-        """Check an argument that is an index up to `highest`."""
+        """Return the argument `name` as an index. Raise unless it is an integer from 0 to `highest`."""
         if isinstance(value, bool):
             raise wrong_type(name, "an integer", value)
-        if (index := as_unsigned(name, value)) > highest:
+        index = as_unsigned(name, value)
+        if index > highest:
             raise ValueError(
                 f"{name} {index} is past the end of the log; last_index is {self.last}"
             )
         return index
 
     def as_start(self, start: int) -> int:
-        """Check an index at which a read begins."""
-        if (start := max(1, self.as_index("start", start, self.last + 1))) <= self.trimmed:
+        """Return the argument `start` as the first index of a read. Raise if it is trimmed, or beyond the next index."""
+        start = max(1, self.as_index("start", start, highest=self.last + 1))
+        if start <= self.trimmed:
             raise self.released(start)
         return start
 

@@ -1,4 +1,4 @@
-"""The files behind the current segment: how long segments are, and which files wait to be one.
+"""The spare files that become the next segments, and the size of segments on a disk with little space.
 
 Overwriting a file changes no metadata. Measured on ext4 with writes of 4 to 64 KiB: recycled or zero-filled
 files allow 1.8 to 2.8 times as many syncs per second as appended or fallocated ones.
@@ -45,17 +45,20 @@ class SparePool:
         """Start empty. Recovery adds the files that it found."""
         recycles = policy.prepare == "recycle"
         self.reserve_bytes = policy.reserve if recycles else 0
-        """So much is always prepared ahead of the head."""
+        """The log keeps this many bytes prepared ahead of the head."""
         self.segment_bytes = policy.segment_bytes
         """Maximum length of a segment. It is below the policy's value while the disk has little space.
         Any thread."""
         self.fill_step_bytes = policy.fill_step_bytes
         self.has_room = True
+        """Whether the disk has free space for the writes of clients."""
         self.bytes = 0
         """Size of all spares."""
         self.policy = policy
         self._spares: deque[Spare] = deque()
-        self._spares_max = self._spares_kept = policy.spare_segments_max if recycles else 0
+        self._spares_max = policy.spare_segments_max if recycles else 0
+        self._spares_kept = self._spares_max
+        """The limit in force. It is lower while the disk has no room."""
 
     def __len__(self) -> int:
         """Return how many spares there are."""
@@ -69,23 +72,27 @@ class SparePool:
         """
         policy = self.policy
         self.has_room = room > 0
-        share = 1 << (room // SEGMENTS_IN_ROOM).bit_length() >> 1
-        self.segment_bytes = min(policy.segment_bytes, max(SEGMENT_BYTES_MIN, share))
-        self.fill_step_bytes = policy.fill_step_bytes if room else self.reserve_bytes
-        self._spares_kept = (
-            self._spares_max if room else min(self._spares_max, self.reserve_bytes, 1)
-        )
+        share = room // SEGMENTS_IN_ROOM
+        power_of_two = (1 << share.bit_length()) // 2  # the largest one up to `share`
+        self.segment_bytes = min(policy.segment_bytes, max(SEGMENT_BYTES_MIN, power_of_two))
+        if room:
+            self.fill_step_bytes = policy.fill_step_bytes
+            self._spares_kept = self._spares_max
+        else:
+            self.fill_step_bytes = self.reserve_bytes
+            self._spares_kept = min(self._spares_max, 1) if self.reserve_bytes else 0
 
     def add(self, spare: Spare) -> bool:
-        """Keep a file for reuse. False if there are enough, or if an oversized record made it."""
-        is_too_long = self.has_room and spare.size > self.segment_bytes  # else `excess` cuts it
+        """Offer a file for reuse. Return False if the pool is full, or the file is longer than a segment."""
+        # Without room, a long file may be the only space for the reserve. `excess` then truncates it.
+        is_too_long = self.has_room and spare.size > self.segment_bytes
         if len(self._spares) >= self._spares_kept or is_too_long:
             return False
         self.put(spare)
         return True
 
     def put(self, spare: Spare) -> None:
-        """Add a file that was prepared for this."""
+        """Add a spare file, whatever the limits are."""
         self._spares.append(spare)
         self.bytes += spare.size
 
@@ -103,26 +110,31 @@ class SparePool:
         return self._spares[0] if self._spares else None
 
     def resize_first(self, size: int) -> None:
-        """Note the new size of that spare."""
+        """Note the new size of the spare that `take` returns next."""
         self.bytes += size - self._spares[0].size
         self._spares[0] = msgspec.structs.replace(self._spares[0], size=size)
 
     def excess(self, needed_bytes: int = 0) -> Unlink | Truncate | None:
-        """Give up a spare for which the disk has no room, or cut the last one to the reserve.
+        """Return an operation that frees spare space for which the disk has no room; None if there is none.
 
-        It keeps the `needed_bytes` of the next record.
+        Spares above the limit are removed. The last one is truncated to the reserve, or to the
+        `needed_bytes` of the next record if that is more.
         """
-        if len(self._spares) <= self._spares_kept:
-            last, kept = self.first, max(self.reserve_bytes, needed_bytes)
-            if self.has_room or last is None or last.size <= kept:
-                return None
-            self.resize_first(kept)
-            return Truncate(last.name, kept)
-        spare = self.take()
-        assert spare is not None
-        return Unlink(spare.name)
+        if len(self._spares) > self._spares_kept:
+            spare = self.take()
+            assert spare is not None
+            return Unlink(spare.name)
+        if self.has_room:
+            return None
+        spare = self.first
+        kept_bytes = max(self.reserve_bytes, needed_bytes)
+        if spare is None or spare.size <= kept_bytes:
+            return None
+        self.resize_first(kept_bytes)
+        return Truncate(spare.name, kept_bytes)
 
     def retire(self, number: int, size: int) -> Rename | Unlink:
         """Return the operation for a released segment: keep it as a spare, or remove it."""
-        name, spare = segment_name(number), Spare(spare_name(number), size)
+        name = segment_name(number)
+        spare = Spare(spare_name(number), size)
         return Rename(name, spare.name) if self.add(spare) else Unlink(name)

@@ -21,10 +21,11 @@ _PAGE_BYTES: Final = 4096
 
 
 def preparation(policy: SyncPolicy, head: Head, end: int, write_bytes: int) -> Operation:
-    """Return what prepares the current segment up to `end`, for writes of about `write_bytes`.
+    """Return the operation that prepares the current segment up to `end`, for writes of about `write_bytes`.
 
-    Zeros make small syncs faster. For large writes they would only double what is written. Where a file
-    system cannot reserve blocks, the C library writes them, which it cannot do with O_DIRECT.
+    Zeros make small syncs faster. For large writes they would only double the bytes written, so blocks are
+    reserved instead. Direct I/O always gets zeros: where a file system cannot reserve blocks, the C library
+    emulates that with small writes, which O_DIRECT refuses.
     """
     name = segment_name(head.number)
     is_large = policy.prepare == "recycle" and policy.io == "cached" and write_bytes >= LARGE_BYTES
@@ -46,11 +47,12 @@ def prepare_ahead(
 
 
 def drop_behind(policy: SyncPolicy, head: Head) -> Sequence[Operation]:
-    """Drop durable data from the page cache, except the page with the end."""
-    if policy.page_cache != "drop" or head.durable < position_at(head.number, 0):
+    """Drop the durable pages of the current segment from the page cache, once there are enough of them."""
+    durable_bytes = head.durable - position_at(head.number, 0)
+    if policy.page_cache != "drop" or durable_bytes < 0:
         return ()
     begin = head.dropped_to
-    end = (head.durable - position_at(head.number, 0)) & -_PAGE_BYTES
+    end = durable_bytes // _PAGE_BYTES * _PAGE_BYTES
     if end - begin < DROP_STEP_BYTES:
         return ()
     head.dropped_to = end
@@ -58,17 +60,19 @@ def drop_behind(policy: SyncPolicy, head: Head) -> Sequence[Operation]:
 
 
 def drop_rest(policy: SyncPolicy, head: Head) -> Sequence[Operation]:
-    """Do the same for the rest of a segment that is full and durable."""
+    """Drop the remaining pages of a finished, durable segment from the page cache."""
     if policy.page_cache != "drop" or head.dropped_to >= head.offset:
         return ()
-    begin, head.dropped_to = head.dropped_to, head.offset
+    begin = head.dropped_to
+    head.dropped_to = head.offset
     return (DropCache(segment_name(head.number), begin, head.offset - begin),)
 
 
 def write_behind(policy: SyncPolicy, head: Head, size: int) -> Sequence[Operation]:
-    """Start the writeback of dirty data, which grew by `size` bytes, once there is enough."""
+    """Count `size` more unsynced bytes. If they reach `policy.writeback_bytes`, start their writeback."""
     head.dirty += size
     if not policy.writeback_bytes or head.dirty < policy.writeback_bytes:
         return ()
-    dirty, head.dirty = head.dirty, 0
+    dirty = head.dirty
+    head.dirty = 0
     return (StartWriteback(segment_name(head.number), head.offset - dirty, dirty),)

@@ -1,6 +1,6 @@
 """Reads the frames of one segment: from its start, or all valid ones that it has.
 
-The functions here do not judge. `wal.recovery` decides what it means where `read_frames` stops.
+The functions here only report where the valid frames stop. `wal.recovery` decides whether that is corruption.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ CHUNK_BYTES: Final = 1 << 20
 """Fits the CPU's caches. Much larger chunks use fresh memory each time, and its page faults take as long
 as the reading."""
 _MAGIC_BYTES: Final = Struct("<I").pack(MAGIC)
+_UID_BYTES: Final = 8
+"""A frame begins with the uid of its segment."""
 
 
 class Frame(NamedTuple):
@@ -63,7 +65,7 @@ class Frame(NamedTuple):
 
 @dataclass(slots=True)
 class Stop:
-    """Where the reading of a segment ended, and why. Complete when it has ended."""
+    """Where the reading of a segment ended, and why. `read_frames` fills it in."""
 
     offset: int = 0
     cause: FrameError | None = None
@@ -73,13 +75,13 @@ class Stop:
 
     @property
     def reason(self) -> str:
-        """Why, as a text."""
+        """The reason why the reading ended, as text for an error."""
         return str(self.cause) if self.cause else "end of file"
 
 
 @dataclass(slots=True)
 class Rest:
-    """The result of a scan, complete when it has ended: whether any byte was not zero."""
+    """Whether all bytes that a scan has seen are zero. `scan_frames` fills it in."""
 
     blank: bool = True
 
@@ -99,50 +101,56 @@ def read_frames(
     only if `uid` is given. Raises OtherFormatError at a record of another format.
     """
     size = file.size()
-    chunk, base = memoryview(b""), 0
-    offset, first = start, position_at(number, 0)
-    stop.offset, stop.cause, stop.ours = start, None, False
-    sequence: int | None = None
-    room = 8
+    segment_start = position_at(number, 0)
+    stop.offset = start
+    stop.cause = None
+    stop.ours = False
+    chunk = memoryview(b"")
+    chunk_start = 0
+    offset = start
+    expected_sequence: int | None = None
+    padded = 8  # the length of the last frame, with its padding
     crc = checksum.function()
     while offset + FRAME_BYTES_MIN <= size:
-        if offset + FRAME_BYTES_MIN > base + len(chunk):
-            # These are whole frames if they are as long as the last one. A frame at the end of the chunk
-            # is read again.
-            wanted = max(chunk_bytes // room * room, FRAME_BYTES_MIN)
-            chunk, base = memoryview(file.pread(wanted, offset)), offset
+        if offset + FRAME_BYTES_MIN > chunk_start + len(chunk):
+            # Read a multiple of the last frame's length, so that frames of equal length are not split.
+            wanted = max(chunk_bytes // padded * padded, FRAME_BYTES_MIN)
+            chunk = memoryview(file.pread(wanted, offset))
+            chunk_start = offset
             if len(chunk) < FRAME_BYTES_MIN:
                 break  # the writer has released and shortened the file
-        place = offset - base
+        at = offset - chunk_start
         try:
-            own, number_of, durable, length, payload_crc, fields = decode_head(chunk, place, crc)
+            frame_uid, sequence, durable, length, body_crc, fields = decode_head(chunk, at, crc)
             _, _, _, _, _, body_bytes = fields
-            room = (length + 7) & ~7  # `frame_size` without a call
-            if length != FRAME_BYTES_MIN + body_bytes or offset + room > size:
+            padded = (length + 7) & ~7  # `frame_size` without a call
+            if length != FRAME_BYTES_MIN + body_bytes or offset + padded > size:
                 raise FrameError(f"invalid frame length {length}")
-            if uid is not None and own != uid:
+            if uid is not None and frame_uid != uid:
                 raise FrameError("an old frame from an earlier use of this file")
-            if sequence is not None and number_of != sequence:
-                raise FrameError(f"sequence number {number_of}, expected {sequence}")
-            if place + room > len(chunk):
-                wanted = max(chunk_bytes // room, 1) * room
-                chunk = memoryview(file.pread(wanted, offset))
-                base, place = offset, 0
-            body = chunk[place + FRAME_BYTES_MIN : place + length]
+            if expected_sequence is not None and sequence != expected_sequence:
+                raise FrameError(f"sequence number {sequence}, expected {expected_sequence}")
+            if at + padded > len(chunk):  # the chunk ends inside this frame, so read it again
+                chunk = memoryview(file.pread(max(chunk_bytes // padded, 1) * padded, offset))
+                chunk_start = offset
+                at = 0
+            body = chunk[at + FRAME_BYTES_MIN : at + length]
             computed = crc(body, 0)
-            if computed != payload_crc:
-                raise FrameError("body CRC mismatch", payload_crc, computed)
-            if room != length and any(chunk[place + length : place + room]):
+            if computed != body_crc:
+                raise FrameError("body CRC mismatch", body_crc, computed)
+            if padded != length and any(chunk[at + length : at + padded]):
                 raise FrameError("padding is not zero")
         except FrameError as error:
-            stop.cause = error.with_traceback(None)  # a cycle through it would keep the chunk
-            stop.ours = int.from_bytes(chunk[place : place + 8], "little") == uid
+            stop.cause = error.with_traceback(None)  # the traceback would keep the chunk in memory
+            stop.ours = int.from_bytes(chunk[at : at + _UID_BYTES], "little") == uid
             break
-        uid, sequence = own, number_of + 1
-        head = chunk[place : place + FRAME_BYTES_MIN]
+        uid = frame_uid
+        expected_sequence = sequence + 1
+        head = chunk[at : at + FRAME_BYTES_MIN]
+        position = segment_start + offset
         # This takes half as long as `Frame(…)`.
-        yield tuple.__new__(Frame, (first + offset, own, number_of, durable, fields, head, body))
-        offset += room
+        yield tuple.__new__(Frame, (position, uid, sequence, durable, fields, head, body))
+        offset += padded
         stop.offset = offset
 
 
@@ -160,15 +168,17 @@ def scan_frames(
         chunk = file.pread(CHUNK_BYTES, offset)
         if rest is not None and rest.blank:
             rest.blank = chunk.count(0) == len(chunk)
-        place = chunk.find(_MAGIC_BYTES, PREFIX_BYTES)
-        while place >= 0:
-            begin = place - PREFIX_BYTES
-            if (offset + begin) % 8 == 0 and begin + FRAME_BYTES_MIN <= len(chunk):
+        magic_at = chunk.find(_MAGIC_BYTES, PREFIX_BYTES)
+        while magic_at >= 0:
+            begin = magic_at - PREFIX_BYTES
+            is_aligned = (offset + begin) % 8 == 0
+            if is_aligned and begin + FRAME_BYTES_MIN <= len(chunk):
                 prefix = _prefix_or_none(memoryview(chunk)[begin : begin + FRAME_BYTES_MIN])
                 if prefix is not None:
                     yield offset + begin, prefix
-            place = chunk.find(_MAGIC_BYTES, place + 1)
-        # A head that the chunk splits begins in its last 95 bytes, so start there, aligned.
+            magic_at = chunk.find(_MAGIC_BYTES, magic_at + 1)
+        # The chunk may end inside the 96 bytes of a frame's headers. So the next chunk overlaps this one:
+        # it starts at the first multiple of 8 in the last 95 bytes.
         step = (len(chunk) - FRAME_BYTES_MIN + 8) & ~7
         if step <= 0 or offset + len(chunk) >= size:
             return
@@ -176,6 +186,7 @@ def scan_frames(
 
 
 def _prefix_or_none(head: memoryview) -> FramePrefix | None:
+    """Return the prefix of a frame; None if its CRC does not match."""
     try:
         return decode_prefix(head)
     except FrameError:

@@ -2,29 +2,29 @@
 
 Theory of operation
 -------------------
-Frames are read from offset 0 of the oldest segment. A frame is valid if both CRCs hold, its uid
-is its segment's, its sequence is the next one and its padding is zero. The first invalid frame
-stands at a position x. It is **corruption** if something durable stood there, which is proved by
+Recovery reads frames from offset 0 of the oldest segment. A frame is valid if both CRCs match, it has its
+segment's uid and the next sequence number, and its padding is zero. Let x be the position of the first
+invalid frame. It is **corruption** if durable data was at x. Each of these proves that:
 
-* a later frame, in any segment, that is CRC-valid, of its segment's own uid, and says
-  `durable_pos` > x; or by
-* a later segment: its file is made only once the one before is durable, and its CHECKPOINT names
-  where that one ended; or by
-* the `SEALED` file of a clean stop, whose end lies behind x; or, for the start of a segment, by
-* the absence of the segments before it: they are given back only once it is durable.
+* A later frame, in any segment, has a valid CRC, its segment's uid, and a `durable_pos` above x.
+* A later segment exists. Its file is created only once the previous segment is durable, and its CHECKPOINT
+  says where that segment ended.
+* The `SEALED` file of a clean stop names an end above x.
+* x is the start of a segment, and the earlier segments are gone. They are released only once it is durable.
 
-Otherwise nothing from x on was ever synced: the log ends there, and what follows is a torn
-tail (one unsynced write holds many frames; a power cut may keep a later one and lose an earlier
-one). At most the newest segment is unstarted: created, and without a checkpoint of its own.
+Otherwise nothing from x on was ever synced. The log ends there, and what follows is a torn tail: one unsynced
+write holds many frames, and a power cut may keep a later one and lose an earlier one. Only the newest segment
+can be unstarted, which means created, but without a checkpoint of its own.
 
-`cut` removes a torn tail in an order in which a crash at any point recovers to the same log. It
-also writes the frames that nothing proves durable once more before it syncs them: after a process
-died with a failed fsync, they may be in the page cache, marked clean, and not on the disk.
+`cut` removes a torn tail in such an order that a crash at any point recovers to the same log. Before it syncs,
+it rewrites the frames that nothing proves durable. If the last process died after a failed fsync, these frames
+may be in the page cache, marked clean, and not on the disk.
 
-Positions only grow, so stale frames in a recycled file carry a `durable_pos` below x and prove
-nothing. What this cannot see: damage within the last flush of a log that was not stopped cleanly,
-and newest segments that vanished whole, with their names. An owner who remembers how far the log was
-durable sees these too (`refuse_lost`). `open_wal` remembers it in the directory (`wal.bookmark`).
+Positions only grow, so stale frames in a recycled file have a `durable_pos` below x, and prove nothing.
+
+Recovery cannot notice two things: damage within the last write of a log that was not stopped cleanly, and newest
+segments whose files have vanished. An owner who remembers how far the log was durable notices these too
+(`refuse_lost`). `open_wal` remembers that in the directory (`wal.bookmark`).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from wal.errors import (
     TornTailError,
     position_text,
 )
-from wal.filesystem import Filesystem, ReadFilesystem
+from wal.filesystem import File, Filesystem, ReadFilesystem
 from wal.frame import Kind
 from wal.group_log import GroupLog
 from wal.reader import CHUNK_BYTES, Frame, Rest, Stop, read_frames, scan_frames
@@ -106,7 +106,7 @@ class Recovered:
     @property
     def number(self) -> int:
         """Number of the segment with the end; 0 for none."""
-        return self.end >> 32
+        return number_of_position(self.end)
 
 
 def segment_numbers(fs: ReadFilesystem, directory: str) -> list[int]:
@@ -135,7 +135,8 @@ def recover(
         raise wrong_type("identity", "a LogIdentity", identity)
     if on_progress is not None and not callable(on_progress):
         raise wrong_type("on_progress", "a function", on_progress)
-    return _Recovery(fs, as_path("directory", directory), identity, make_group, on_progress).run()
+    directory = as_path("directory", directory)
+    return _Recovery(fs, directory, identity, make_group, on_progress).run()
 
 
 def refuse_torn(found: Recovered) -> None:
@@ -160,38 +161,48 @@ def refuse_lost(found: Recovered, known_end: int) -> None:
 
 
 def cut(fs: Filesystem, found: Recovered, reserve_bytes: int = 0) -> None:
-    """Remove what follows the end, and make the rest durable. The module text explains it.
+    """Remove everything after the recovered end of the log, and make the rest durable.
 
-    Up to `reserve_bytes` of the file stay behind the end, as zeros: on a full disk nobody could get them
-    back.
+    Up to `reserve_bytes` of the file stay after the end, as zeros. On a full disk, another program could
+    take that space before the log has prepared it again.
     """
     directory = found.directory
     if found.number:
         with closing(fs.open(f"{directory}/{segment_name(found.number)}")) as file:
+            _rewrite_unproved(file, found)
             end = offset_of_position(found.end)
-            within = number_of_position(found.proved) == found.number
-            start = offset_of_position(found.proved) if within else 0
-            while start < end:
-                chunk = file.pread(min(CHUNK_BYTES, end - start), start)
-                assert chunk, "the file is as long as it was, under our lock"
-                file.pwritev([chunk], start)
-                start += len(chunk)
-            kept = max(end, min(file.size(), end + reserve_bytes))
-            file.zero_fill(end, kept - end)
-            file.truncate(kept)
+            new_size = max(end, min(file.size(), end + reserve_bytes))
+            file.zero_fill(end, new_size - end)
+            file.truncate(new_size)
             file.sync()
-        found.segments[found.number] = kept
+        found.segments[found.number] = new_size
     for number in found.unstarted:
         fs.unlink(f"{directory}/{segment_name(number)}")
     fs.sync_dir(directory)
 
 
+def _rewrite_unproved(file: File, found: Recovered) -> None:
+    """Write the frames of the last segment again that no later frame proves durable.
+
+    After a failed fsync, the kernel may keep such frames in the page cache and mark them as clean. Recovery
+    can then read them, but a sync would skip them, and a power cut would lose them.
+    """
+    is_proved_in_segment = number_of_position(found.proved) == found.number
+    offset = offset_of_position(found.proved) if is_proved_in_segment else 0
+    end = offset_of_position(found.end)
+    while offset < end:
+        chunk = file.pread(min(CHUNK_BYTES, end - offset), offset)
+        assert chunk, "a file does not shrink while its directory is locked"
+        file.pwritev([chunk], offset)
+        offset += len(chunk)
+
+
 @dataclass(slots=True)
 class _Trace:
-    """The data after the end in one file."""
+    """What one file holds after the end of the log."""
 
     touched: bool = False
-    """Whether any of it belongs to the present use of the file."""
+    """Whether any of that data was written in the present use of the file, and is not left from an earlier one."""
     evidence: int | None = None
     """Position of a frame which says that more was durable."""
 
@@ -208,7 +219,8 @@ class _Recovery:
         on_progress: Callable[[int, int], None] | None = None,
     ) -> None:
         self._on_progress = on_progress
-        self._read_bytes = self._all_bytes = 0
+        self._read_bytes = 0
+        self._all_bytes = 0
         self._make_group = make_group
         self._fs = fs
         self._directory = directory
@@ -216,12 +228,13 @@ class _Recovery:
         self._found = Recovered(directory, self._groups, identity)
         self._stop = Stop()
         """Why the reading of the last segment ended."""
-        self._start = Stop()
+        self._checkpoint_stop = Stop()
         """Why the last segment has no checkpoint of its own, if it has none."""
         self._recycled = False
         self._sealed_end: int | None = None
 
     def run(self) -> Recovered:
+        """Read the segments from the oldest to the newest, then check that nothing durable is missing."""
         bookmark = read_bookmark(self._fs, self._directory)
         numbers = segment_numbers(self._fs, self._directory)
         self._sealed_end = read_sealed(self._fs, self._directory)
@@ -229,7 +242,7 @@ class _Recovery:
         if self._on_progress is not None:
             self._all_bytes = sum(map(self._size_of, numbers))
         if numbers:
-            self._tell_progress(0)  # the time of the first read belongs to the recovery
+            self._report_progress(0)  # the time of the first read belongs to the recovery
         for place, number in enumerate(numbers):
             checkpoint = self._checkpoint_of(number)
             if checkpoint is None:
@@ -237,14 +250,15 @@ class _Recovery:
                 break
             self._check_chain(checkpoint)
             self._read_segment(checkpoint)
-        self._judge_end()
+        self._check_end()
         if bookmark is not None:
-            self._take_bookmark(bookmark)
+            self._check_bookmark(bookmark)
         for group, log in sorted(self._groups.items()):
-            if (missing := log.place_copies()) is not None:
+            if (gap := log.place_copies()) is not None:
+                first, last = gap
                 raise self._corrupt(
                     position_at(numbers[0], 0),
-                    f"group {group}: entries {missing[0]} to {missing[1]} are missing: they were"
+                    f"group {group}: entries {first} to {last} are missing: they were"
                     " in segments before this one",
                 )
         return found
@@ -255,26 +269,33 @@ class _Recovery:
         with closing(self._fs.open_read(self._path(number))) as file:
             return file.size()
 
-    def _tell_progress(self, offset: int) -> None:
+    def _report_progress(self, offset: int) -> None:
+        """Call `on_progress`, now that the current segment is read up to `offset`."""
         if self._on_progress is not None:
             self._on_progress(self._read_bytes + offset, self._all_bytes)
 
     def _checkpoint_of(self, number: int) -> SegmentCheckpoint | None:
-        """Return the checkpoint at the start of a segment; None if it is from an earlier use."""
-        self._start = Stop()
+        """Return the checkpoint at the start of a segment. Raise if the segment has another owner.
+
+        Return None if the first frame is invalid, or from an earlier use of the file. `_checkpoint_stop` says which.
+        """
+        self._checkpoint_stop = Stop()
         with closing(self._fs.open_read(self._path(number))) as file:
-            frames = read_frames(file, number, self._start, chunk_bytes=_CHECKPOINT_BYTES)
+            frames = read_frames(file, number, self._checkpoint_stop, chunk_bytes=_CHECKPOINT_BYTES)
             frame = next(frames, None)
         if frame is None:
             return None
         if not frame.begins_segment(number):
-            self._start.cause = FrameError("the first frame is from an earlier use of this file")
+            self._checkpoint_stop.cause = FrameError(
+                "the first frame is from an earlier use of this file"
+            )
             return None
         try:
             checkpoint = decode_checkpoint(frame.body)
         except FrameError as error:
             raise self._corrupt(frame.position, str(error), cause=error) from None
-        wanted, stored = self._found.identity, checkpoint.identity
+        wanted = self._found.identity
+        stored = checkpoint.identity
         if wanted is not None and stored != wanted:
             raise IdentityMismatchError(
                 f"{self._directory}: {segment_name(checkpoint.number)} belongs to node"
@@ -285,9 +306,10 @@ class _Recovery:
 
     def _check_chain(self, checkpoint: SegmentCheckpoint) -> None:
         """Raise CorruptLogError unless the segment continues the log that was read so far."""
-        found, number = self._found, checkpoint.number
+        found = self._found
+        number = checkpoint.number
         if not found.end:
-            return
+            return  # this is the oldest segment
         begin = position_at(number, 0)
         if number != found.number + 1:
             missing = segment_name(found.number + 1)
@@ -304,40 +326,46 @@ class _Recovery:
             )
 
     def _read_segment(self, checkpoint: SegmentCheckpoint) -> None:
-        found, number = self._found, checkpoint.number
+        """Apply the valid frames of a segment to their groups, and move the log's end behind the last one."""
+        found = self._found
+        number = checkpoint.number
         self._stop = Stop()
         self._recycled = checkpoint.recycled
         found.identity = checkpoint.identity
-        groups, frame, tell_at = self._groups, None, 0
+        frame = None
+        report_at = 0
         with closing(self._fs.open_read(self._path(number))) as file:
             size = file.size()
             for frame in read_frames(file, number, self._stop):
                 found.frames += 1
-                if frame.position >= tell_at:
-                    tell_at = frame.position + CHUNK_BYTES
-                    self._tell_progress(offset_of_position(frame.position))
-                kind, group, _, _, _, _ = fields = frame.fields
+                if frame.position >= report_at:
+                    report_at = frame.position + CHUNK_BYTES
+                    self._report_progress(offset_of_position(frame.position))
+                kind, group, _, _, _, _ = frame.fields
                 if kind == Kind.CHECKPOINT:
                     self._take_checkpoint(frame, checkpoint)
                 elif kind not in _OWN:
-                    log = groups.get(group)
+                    log = self._groups.get(group)
                     if log is None:
-                        log = groups[group] = self._make_group()
+                        log = self._make_group()
+                        self._groups[group] = log
                     try:
-                        log.take(fields, frame.body, frame.position)
+                        log.take(frame.fields, frame.body, frame.position)
                     except FrameError as error:
                         raise self._corrupt(frame.position, str(error), cause=error) from None
         if frame is None:
             reason = f"the checkpoint could not be read a second time: {self._stop.reason}"
             raise self._corrupt(position_at(number, 0), reason, cause=self._stop.cause)
-        found.uid, found.sequence = frame.uid, frame.sequence + 1
+        found.uid = frame.uid
+        found.sequence = frame.sequence + 1
         found.proved = frame.durable_pos
         found.segments[number] = size
         found.end = position_at(number, self._stop.offset)
-        self._tell_progress(self._stop.offset)
+        self._report_progress(self._stop.offset)
         self._read_bytes += self._stop.offset
 
     def _take_checkpoint(self, frame: Frame, checkpoint: SegmentCheckpoint) -> None:
+        """Start the groups from the oldest checkpoint. Check that a later one agrees with the records before it."""
         found = self._found
         if offset_of_position(frame.position):
             raise self._corrupt(frame.position, "unexpected checkpoint inside a segment")
@@ -359,48 +387,65 @@ class _Recovery:
                 reason = f"group {group.group}: the checkpoint contradicts the log before it"
                 raise self._corrupt(frame.position, reason)
 
-    # ---- judging the end -----------------------------------------------------------------
+    # ---- checking the end ----------------------------------------------------------------
 
     def _check_unstarted(self, number: int, later: list[int]) -> None:
-        """Raise CorruptLogError if a segment without a checkpoint of its own once had one."""
-        found, begin = self._found, position_at(number, 0)
+        """Note a segment without a checkpoint as unstarted, or raise CorruptLogError if it must have had one.
+
+        It must have had one if `later` segments exist, or if all earlier ones were released.
+        """
+        found = self._found
+        begin = position_at(number, 0)
         if found.end and number != found.number + 1:
             missing = segment_name(found.number + 1)
             raise self._corrupt(found.end, f"{missing} is missing", evidence=begin)
         found.unstarted = (number,)
         if later:
-            raise self._shorter(position_at(later[0], 0))
+            raise self._ends_too_early(position_at(later[0], 0))
         if not found.end and number != 1:
-            raise self._corrupt(begin, f"{self._start.reason}; all earlier segments are missing")
+            raise self._corrupt(
+                begin, f"{self._checkpoint_stop.reason}; all earlier segments are missing"
+            )
 
-    def _judge_end(self) -> None:
-        """Raise CorruptLogError if there is proof that durable data followed the end."""
-        found, sealed_end = self._found, self._sealed_end
-        if sealed_end is not None:
-            if sealed_end > found.end:
-                raise self._shorter(None)
-            if sealed_end < found.end or found.unstarted:
-                raise self._corrupt(
-                    sealed_end, "there is data after the position where the log was stopped cleanly"
-                )
+    def _check_end(self) -> None:
+        """Decide whether the log ends cleanly or in a torn tail. Raise CorruptLogError if durable data is lost."""
+        found = self._found
+        if self._sealed_end is not None:
+            self._check_sealed_end(self._sealed_end)
             found.sealed = True
             return
-        head = self._trace_head()
-        new = self._trace_unstarted() if found.unstarted else _Trace()
-        for trace in (head, new):
+        in_head = self._trace_head()
+        in_unstarted = self._trace_unstarted() if found.unstarted else _Trace()
+        for trace in (in_head, in_unstarted):
             if trace.evidence is not None:
-                raise self._shorter(trace.evidence)
-        if head.touched and found.unstarted:
-            raise self._shorter(position_at(found.unstarted[0], 0))
-        if head.touched or new.touched:
-            number = found.number or found.unstarted[0]
-            size = -offset_of_position(found.end)
-            for each in {number, *found.unstarted}:
-                size += self._size_of(each)
-            stop = self._stop if head.touched else self._start
-            found.torn = TornTail(found.end or position_at(number, 0), size, stop.reason)
+                raise self._ends_too_early(trace.evidence)
+        if in_head.touched and found.unstarted:
+            # The next file was created only after this segment was durable, so its tail cannot be torn.
+            raise self._ends_too_early(position_at(found.unstarted[0], 0))
+        if in_head.touched:
+            found.torn = self._torn_tail(self._stop.reason)
+        elif in_unstarted.touched:
+            found.torn = self._torn_tail(self._checkpoint_stop.reason)
 
-    def _take_bookmark(self, bookmark: Bookmark) -> None:
+    def _check_sealed_end(self, sealed_end: int) -> None:
+        """Raise CorruptLogError unless the log ends exactly where its clean stop says."""
+        found = self._found
+        if sealed_end > found.end:
+            raise self._ends_too_early(None)
+        if sealed_end < found.end or found.unstarted:
+            raise self._corrupt(
+                sealed_end, "there is data after the position where the log was stopped cleanly"
+            )
+
+    def _torn_tail(self, reason: str) -> TornTail:
+        """Describe the bytes after the end of the log, in its last segment and in an unstarted one."""
+        found = self._found
+        first = found.number or found.unstarted[0]
+        file_bytes = sum(self._size_of(number) for number in {first, *found.unstarted})
+        position = found.end or position_at(first, 0)
+        return TornTail(position, file_bytes - offset_of_position(found.end), reason)
+
+    def _check_bookmark(self, bookmark: Bookmark) -> None:
         """Raise unless the log has the bookmark's owner, and reaches its position."""
         found = self._found
         if found.identity not in (None, bookmark.owner):
@@ -422,8 +467,13 @@ class _Recovery:
         found.bookmark = bookmark
 
     def _trace_head(self) -> _Trace:
-        """Search after the end in its segment. Only frames with the segment's uid count."""
-        found, trace, rest = self._found, _Trace(touched=self._stop.ours), Rest()
+        """Search the last segment for data after the end of the log, and for proof that this data was durable.
+
+        Only frames with the segment's uid count. Others are left from an earlier use of the file.
+        """
+        found = self._found
+        trace = _Trace(touched=self._stop.ours)
+        rest = Rest()
         if not found.end:
             return trace
         with closing(self._fs.open_read(self._path(found.number))) as file:
@@ -433,45 +483,53 @@ class _Recovery:
                     if prefix.durable_pos > found.end:
                         trace.evidence = position_at(found.number, offset)
                         return trace
+        # A new file held only zeros, so any other byte is from a write of this segment.
         if not self._recycled and not rest.blank:
             trace.touched = True
         return trace
 
     def _trace_unstarted(self) -> _Trace:
-        """Search a segment without a checkpoint of its own.
+        """Search the unstarted segment for frames, and for proof that the log was durable beyond its end.
 
-        There is no uid to compare with, so only `durable_pos` distinguishes this use from an older one.
+        Without a checkpoint there is no uid to compare with. But frames from an earlier use of the file have a
+        `durable_pos` before the end of the log.
         """
-        found, trace = self._found, _Trace()
+        found = self._found
+        trace = _Trace()
         (number,) = found.unstarted
-        threshold = found.end or position_at(number, 0)
+        log_end = found.end or position_at(number, 0)
         with closing(self._fs.open_read(self._path(number))) as file:
             for offset, prefix in scan_frames(file, 0):
-                trace.touched = trace.touched or prefix.durable_pos >= threshold
-                if prefix.durable_pos > threshold:
+                if prefix.durable_pos >= log_end:
+                    trace.touched = True
+                if prefix.durable_pos > log_end:
                     trace.evidence = position_at(number, offset)
                     return trace
         return trace
 
-    def _shorter(self, evidence: int | None) -> CorruptLogError:
-        """Return the error for a log that ends too early, with the position of the damage.
+    def _ends_too_early(self, evidence: int | None) -> CorruptLogError:
+        """Return the error for a log that was durable beyond its end. `evidence` is the position of the proof.
 
-        That is the end, or the start of the next segment if the last one looks complete.
+        The error locates the damage. That is usually the end of the log. But if the last segment looks complete
+        and the proof is in a later one, the next segment is missing, or its start is damaged.
         """
-        found, stop = self._found, self._stop
+        found = self._found
+        stop = self._stop
         sealed = "" if self._sealed_end is None else "; the log was stopped cleanly"
-        behind = max(evidence or 0, self._sealed_end or 0) >> 32
-        if behind > found.number and not self._trace_head().touched:
+        segment_of_proof = number_of_position(max(evidence or 0, self._sealed_end or 0))
+        if segment_of_proof > found.number and not self._trace_head().touched:
             if not found.unstarted:
                 reason = f"{segment_name(found.number + 1)} is missing{sealed}"
                 return self._corrupt(found.end, reason, evidence=evidence)
             begin = position_at(found.unstarted[0], 0)
-            reason = f"{self._start.reason}{sealed}"
-            return self._corrupt(begin, reason, evidence=evidence, cause=self._start.cause)
+            reason = f"{self._checkpoint_stop.reason}{sealed}"
+            return self._corrupt(
+                begin, reason, evidence=evidence, cause=self._checkpoint_stop.cause
+            )
         reason = f"{stop.reason}{sealed}"
         return self._corrupt(found.end, reason, evidence=evidence, cause=stop.cause)
 
-    # ---- words ---------------------------------------------------------------------------
+    # ---- paths and errors ----------------------------------------------------------------
 
     def _path(self, number: int) -> str:
         return f"{self._directory}/{segment_name(number)}"

@@ -2,11 +2,12 @@
 
 Theory of operation
 -------------------
-A job with records never has to wait for space that a small file system operation could not get: before the
-space ahead of the head is less than the reserve, the committer sends a job of its own that only prepares more.
-If that fails, the log is **cramped**: no file grows, and records go where zeros are already, in the current
+Before the prepared space ahead of the head falls below the reserve, the committer runs a job that only prepares
+more. So it is this job that meets a full disk first, and not a job with records.
+
+If the job fails, the log is **cramped**: no file grows, and records go only where space is prepared, in the current
 segment or in the next spare file. The owner of the log then accepts only what frees space. It calls
-`Committer.retry` from time to time, and the preparation is tried again.
+`Committer.retry` from time to time, and the committer tries to prepare space again.
 
 The reserve is real space on the disk, and not a number: what other programs write cannot use it.
 
@@ -34,14 +35,14 @@ from wal.segment import checkpoint_bytes, spare_name
 LONG_BYTES: Final = 4 << 20
 """A segment's file above this size, and above twice the reserve, is worth ending early."""
 _RELEASES_SHARE: Final = 512
-"""Batches leave this part of the reserve: 4 KiB, for about 40 releases and votes."""
+"""Batches leave 1/512 of the reserve free: 4 KiB, for about 40 releases and votes."""
 _RELEASES_BYTES_MIN: Final = 512
 _CRAMPED_SHARE: Final = 32
-"""In a cramped log, a batch that begins a segment leaves this part of the reserve, instead of half."""
+"""In a cramped log, a batch that begins a segment leaves 1/32 of the reserve free, instead of half."""
 
 
 class Reserve:
-    """What is prepared ahead of the head of one log. The committer calls it."""
+    """Decides when a log prepares space, and how much of it the next job may use. The committer calls it."""
 
     def __init__(
         self, head: Head, pool: SparePool, queue: Queue, groups: Mapping[int, GroupLog]
@@ -49,7 +50,8 @@ class Reserve:
         """Start with what recovery found."""
         self._head = head
         self._pool = pool
-        self._queue, self._groups = queue, groups
+        self._queue = queue
+        self._groups = groups
         self._long_bytes = max(LONG_BYTES, 2 * pool.reserve_bytes)
         self.cramped = False
         """Whether the disk had no space for the reserve."""
@@ -60,9 +62,9 @@ class Reserve:
         self._overflows = False
         """Whether more is queued than prepared, as `admit` found it."""
         self._may_grow = True
-        """Whether to try it. Not after a failure, until `retry`."""
-        self._wanted = 0
-        """Up to where the current segment should be filled."""
+        """Whether to try to prepare space. False from a failure until `retry`."""
+        self._wanted_end = 0
+        """The offset up to which the current segment should be prepared."""
         self._segment_bytes = 0
         """The pool's value as `is_short` read it. Another thread may change that before `grow`."""
         self._write_bytes = 0
@@ -72,33 +74,44 @@ class Reserve:
 
     @property
     def ahead(self) -> int:
-        """Bytes that are prepared. Any thread, roughly."""
+        """Bytes that are prepared, in the current segment and in spare files. Other threads get an estimate."""
         return self._head.filled_to - self._head.offset + self._pool.bytes
 
     def segment_end(self) -> int:
-        """Return the offset up to which the next job may write. Prepared space is used in any case."""
-        head, pool = self._head, self._pool
-        is_overdue = not pool.has_room and head.filled_to > self._long_bytes
-        if is_overdue and pool.reserve_bytes and self._fits_spare():
+        """Return the offset up to which the next job may write in the current segment; 0 to begin a new one."""
+        head = self._head
+        pool = self._pool
+        has_reserve = pool.reserve_bytes > 0
+        # The current segment is never released. So on a tight disk a long one ends early, to free its space.
+        is_too_long = not pool.has_room and head.filled_to > self._long_bytes
+        if is_too_long and has_reserve and self._fits_spare():
             return 0
-        is_ending = self.ending == head.number and pool.has_room and not self.cramped
-        if is_ending and (not pool.reserve_bytes or self._fits_spare()):
+        owner_ends_it = self.ending == head.number and pool.has_room and not self.cramped
+        if owner_ends_it and (not has_reserve or self._fits_spare()):
             return 0
-        if self.cramped or (pool.reserve_bytes and head.filled_to):
+        if self.cramped or (has_reserve and head.filled_to):
             return self.prepared_end()
-        return max(pool.segment_bytes, head.filled_to)
+        return max(
+            pool.segment_bytes, head.filled_to
+        )  # use what is prepared, even beyond the limit
 
     def prepared_end(self) -> int:
-        """Return the offset up to which the next job needs no new space."""
-        if self.cramped and self._overflows:  # only the next record, without the batches behind it
-            return min(self._head.filled_to, self._head.offset + self._next_bytes())
+        """Return the offset up to which the next job may use the prepared space of the current segment."""
+        head = self._head
+        if self.cramped and self._overflows:
+            # `admit` has let only the next record pass. The batches behind it must not join its job.
+            return min(head.filled_to, head.offset + self._next_bytes())
         if self.cramped and not self._pool and self._is_batch_next():
-            kept = max(_RELEASES_BYTES_MIN, self._pool.reserve_bytes // _RELEASES_SHARE)
-            return self._head.filled_to - kept
-        return self._head.filled_to
+            # This is the last prepared space. If batches used it all, no release could free any.
+            kept_bytes = max(_RELEASES_BYTES_MIN, self._pool.reserve_bytes // _RELEASES_SHARE)
+            return head.filled_to - kept_bytes
+        return head.filled_to
 
     def opening_end(self) -> int:
-        """Return the offset up to which the first job of a segment may write."""
+        """Return the offset up to which the first job of a segment may write.
+
+        Without another spare file, the job leaves half of the reserve, because the disk may fill before the next job.
+        """
         if self.cramped or self._pool:
             return self.prepared_end()
         return self._head.filled_to - self._pool.reserve_bytes // 2
@@ -106,96 +119,128 @@ class Reserve:
     def admit(self, queued_bytes: int) -> bool:
         """Tell whether a cramped log can write its next record. If not, try to put a release first.
 
-        Batches that do not all fit would only use up the reserve, and then wait anyway.
+        While the queue is larger than the prepared space, no batch is admitted. The first batches would only
+        use up the reserve, and the others would wait anyway.
         """
         self._overflows = queued_bytes > self.ahead
-        fits = not (self._overflows and self._is_batch_next()) and self._takes_next()
-        self.holds_back = not (fits or (self._advance_release() and self._takes_next()))
-        return not self.holds_back
+        batch_must_wait = self._overflows and self._is_batch_next()
+        is_admitted = not batch_must_wait and self._next_record_fits()
+        if not is_admitted and self._move_release_to_front():
+            is_admitted = self._next_record_fits()
+        self.holds_back = not is_admitted
+        return is_admitted
 
-    def _takes_next(self) -> bool:
-        """A record may use half of what is left. The rest is for terms and votes after the next start."""
+    def _next_record_fits(self) -> bool:
+        """Tell whether the next record fits into prepared space, in the current segment or in a spare file.
+
+        A record may use only half of what is left. The rest is for terms and votes after the next start.
+        """
         size = self._next_bytes()
-        fits = self._head.offset + size <= self.prepared_end() or self._fits_spare(_CRAMPED_SHARE)
-        return fits and 2 * size <= self.ahead
+        if 2 * size > self.ahead:
+            return False
+        return self._head.offset + size <= self.prepared_end() or self._fits_spare(_CRAMPED_SHARE)
 
-    def _advance_release(self) -> bool:
-        """Move the first release of written entries to the front, unless an earlier record concerns them."""
-        concerned = set()
+    def _move_release_to_front(self) -> bool:
+        """Let one queued release overtake the records that wait for space. Tell whether one could.
+
+        A release may overtake if its entries are written, and if it was appended alone. It must not pass
+        a copy, truncation or release of its own group, because their order decides which entries are live.
+        """
+        blocked_groups = set()
         for place, item in enumerate(self._queue):
             _, (kind, group, _, _, index, _), handle = item
-            if kind == Kind.RELEASE and group not in concerned and len(handle.records) == 1:
+            if kind == Kind.RELEASE and group not in blocked_groups and len(handle.records) == 1:
                 log = self._groups.get(group)
                 if log is not None and index <= log.last_index:
                     del self._queue[place]
                     self._queue.appendleft(item)
                     return True
             if handle.again or kind in (Kind.RELEASE, Kind.TRUNCATE):
-                concerned.add(group)
+                blocked_groups.add(group)
         return False
 
     def _is_batch_next(self) -> bool:
+        """Tell whether the first queued record is a batch."""
         _, (kind, *_), _ = self._queue[0]
         return kind == Kind.BATCH
 
     def _next_bytes(self) -> int:
+        """Return the size of the frame of the first queued record; 0 if the queue is empty."""
         if not self._queue:
             return 0
         _, (_, _, _, _, _, body_bytes), _ = self._queue[0]
         return frame_size(body_bytes)
 
     def opening_bytes(self, share: int = 2) -> int:
-        """Return the size of a segment with only the next record, and 1/`share` of the reserve behind a batch."""
-        configs = sum(len(log.config) for log in self._groups.values())
-        checkpoint = frame_size(checkpoint_bytes(len(self._groups), configs))
-        margin = self._pool.reserve_bytes // share if self._queue and self._is_batch_next() else 0
-        return checkpoint + self._next_bytes() + margin
+        """Return how large a spare file must be to begin a segment with the next record.
+
+        It needs the checkpoint and the record. A batch must also leave 1/`share` of the reserve free.
+        """
+        config_bytes = sum(len(log.config) for log in self._groups.values())
+        size = frame_size(checkpoint_bytes(len(self._groups), config_bytes)) + self._next_bytes()
+        if self._queue and self._is_batch_next():
+            size += self._pool.reserve_bytes // share
+        return size
 
     def _fits_spare(self, share: int = 2) -> bool:
+        """Tell whether the next spare file can begin a segment with the next record; see `opening_bytes`."""
         spare = self._pool.first
         return spare is not None and spare.size >= self.opening_bytes(share)
 
     def is_short(self, queued_bytes: int) -> bool:
-        """Tell whether to call `grow` before the next `queued_bytes` are written."""
-        head, pool = self._head, self._pool
+        """Tell whether the committer must call `grow` before it writes the next `queued_bytes`.
+
+        This also notes the sizes that `grow` needs. If enough is prepared, the log is no longer cramped.
+        """
+        head = self._head
+        pool = self._pool
         if not self._may_grow or not pool.reserve_bytes or not head.number:
             return False
         self._write_bytes = queued_bytes or self._write_bytes
-        following = self._next_bytes()
-        half = pool.reserve_bytes // 2  # it must remain after a large write
-        self._wanted = head.offset + half + max(half, queued_bytes, following)
         self._segment_bytes = pool.segment_bytes
-        if self._wanted > head.filled_to:
-            if head.filled_to < self._segment_bytes or not pool:
+        next_bytes = self._next_bytes()
+        # The whole reserve should be prepared, and half of it must remain after a large write.
+        half_reserve = pool.reserve_bytes // 2
+        self._wanted_end = head.offset + half_reserve + max(half_reserve, queued_bytes, next_bytes)
+        if self._wanted_end > head.filled_to:
+            segment_can_grow = head.filled_to < self._segment_bytes
+            if segment_can_grow or not pool:
                 return True
-            if head.offset + following > head.filled_to and not self._fits_spare():
+            needs_next_segment = head.offset + next_bytes > head.filled_to
+            if needs_next_segment and not self._fits_spare():
                 return True
-        elif (head.filled_to > self._long_bytes or self.ending == head.number) and not pool:
-            return True
-        self.cramped = self.holds_back = False
+        else:
+            may_end_early = head.filled_to > self._long_bytes or self.ending == head.number
+            if may_end_early and not pool:
+                return True  # its successor needs a spare file
+        self.cramped = False
+        self.holds_back = False
         return False
 
     def grow(self, policy: SyncPolicy) -> Sequence[Operation]:
-        """Return operations that prepare more: in the current segment, or else for the next one.
+        """Return operations that prepare more space. They count only after `grown`.
 
-        No segment has the number 0, so no other spare has this name: the pool is empty now, and the next
-        segment takes this file.
+        They extend the current segment if it needs that and may grow. Otherwise they extend the next
+        spare file, or create one.
         """
-        head, pool = self._head, self._pool
-        if head.filled_to < min(self._wanted, self._segment_bytes):
-            end = min(max(self._wanted, head.filled_to + pool.fill_step_bytes), self._segment_bytes)
+        head = self._head
+        pool = self._pool
+        if head.filled_to < min(self._wanted_end, self._segment_bytes):
+            end = max(self._wanted_end, head.filled_to + pool.fill_step_bytes)
+            end = min(end, self._segment_bytes)
             self._growing = end
             return (preparation(policy, head, end, self._write_bytes),)
         if (first := pool.first) is not None:
             size = self.opening_bytes()
             self._growing = Spare(first.name, size)
             return (ZeroFill(first.name, first.size, size - first.size),)
+        # The name is free: no segment has the number 0, and the pool is empty.
         spare = Spare(spare_name(0), pool.reserve_bytes, recycled=False)
         self._growing = spare
         return Create(spare.name), ZeroFill(spare.name, 0, spare.size)
 
     def grown(self) -> None:
-        """Note that the last operations of `grow` succeeded, if there were any."""
+        """Count the space that the finished job has prepared, if that job came from `grow`."""
         growing = self._growing
         if growing is None:
             return
@@ -205,13 +250,17 @@ class Reserve:
             self._pool.put(growing)
         else:
             self._head.filled_to = growing
-        self._growing, self.cramped, self.holds_back = None, False, False
+        self._growing = None
+        self.cramped = False
+        self.holds_back = False
 
     def refused(self) -> bool:
-        """Note that there was no space. False: the failed job was not one of `grow`."""
+        """Note that a job found no space. If that job came from `grow`, the log is cramped: return True."""
         if self._growing is None:
             return False
-        self._growing, self._may_grow, self.cramped = None, False, True
+        self._growing = None
+        self._may_grow = False
+        self.cramped = True
         return True
 
     def retry(self) -> None:

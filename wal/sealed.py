@@ -32,8 +32,9 @@ def write_sealed(fs: Filesystem, directory: str, end: int) -> None:
 
 
 def replace_sealed(fs: Filesystem, directory: str, *content: bytes) -> None:
-    """Give the file this content, atomically and durably."""
-    path, temporary = f"{directory}/{SEALED_NAME}", f"{directory}/{_TEMPORARY}"
+    """Replace the content of the file SEALED, atomically and durably."""
+    path = f"{directory}/{SEALED_NAME}"
+    temporary = f"{directory}/{_TEMPORARY}"
     if fs.exists(temporary):
         fs.unlink(temporary)
     with closing(fs.open(temporary, create=True)) as file:
@@ -52,7 +53,9 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
     if not fs.exists(path):
         return None
     with closing(fs.open_read(path)) as file:
-        content = file.pread(_BODY.size + _CRC.size + 1, 0)
+        content = file.pread(
+            _BODY.size + _CRC.size + 1, 0
+        )  # one more byte shows a file that is too long
     if not content:
         raise CorruptLogError(
             directory,
@@ -77,7 +80,7 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
 
 
 def forget_sealed(fs: Filesystem, directory: str) -> None:
-    """Remove the note of the clean stop durably, and the remains of an interrupted one."""
+    """Durably remove the file SEALED, and the temporary file that an interrupted stop may have left."""
     for name in (_TEMPORARY, SEALED_NAME):
         path = f"{directory}/{name}"
         if fs.exists(path):

@@ -5,8 +5,8 @@
     u32 group count · per group: u32 group · u64 term · u64 vote · u64 released index ·
     u64 released term · u64 first live position · u64 last index · u32 length + configuration
 
-Of a group's entries above the released index, the first lies at the first live position; the last
-has the last index (both 0 if there is none). They show that segments before are missing.
+The first live position is that of the group's oldest unreleased batch, and the last index is that of its
+newest entry. Both are 0 if the group has no live entry. They let recovery notice that older segments are missing.
 
 A position is `number << 32 | offset`: it only grows over the life of a log.
 """
@@ -43,7 +43,8 @@ def segment_number(name: str) -> int | None:
     """Return the number (from 1) of a segment's file name, or None for another file."""
     match = _SEGMENT_NAME.fullmatch(name)
     number = int(match[1]) if match else 0
-    return number if number and segment_name(number) == name else None
+    is_canonical = segment_name(number) == name  # not so with additional leading zeros
+    return number if number and is_canonical else None
 
 
 def spare_name(number: int) -> str:
@@ -54,7 +55,10 @@ def spare_name(number: int) -> str:
 def spare_number(name: str) -> int | None:
     """Return the number in a spare's file name, or None for another file."""
     match = _SPARE_NAME.fullmatch(name)
-    return int(match[1]) if match and spare_name(int(match[1])) == name else None
+    if match is None:
+        return None
+    number = int(match[1])
+    return number if spare_name(number) == name else None
 
 
 def position_at(number: int, offset: int) -> int:
@@ -147,7 +151,7 @@ class SegmentCheckpoint(msgspec.Struct, frozen=True):
 
 
 def decode_checkpoint(body: Buffer) -> SegmentCheckpoint:
-    """Decode a CHECKPOINT body with a valid CRC. `FrameError`, `OtherFormatError`."""
+    """Decode a CHECKPOINT body whose CRC is valid. Raises FrameError or OtherFormatError."""
     try:
         head = _HEAD.unpack_from(body)
         version, node, cluster_id, number, previous, previous_end, recycled, count = head
@@ -156,18 +160,11 @@ def decode_checkpoint(body: Buffer) -> SegmentCheckpoint:
                 f"log format {version} is newer than {FORMAT}, the newest this version reads;"
                 " update raftdeck"
             )
-        groups, offset = [], _HEAD.size
+        groups = []
+        offset = _HEAD.size
         for _ in range(count):
-            group, term, vote, *places, length = _GROUP.unpack_from(body, offset)
-            released_index, released_term, first_live, last_index = places
-            offset += _GROUP.size
-            config = bytes(body[offset : offset + length])
-            groups.append(
-                GroupCheckpoint(
-                    group, term, vote, released_index, released_term, first_live, last_index, config
-                )
-            )
-            offset += length
+            group, offset = _decode_group(body, offset)
+            groups.append(group)
     except error as problem:
         raise FrameError(f"CHECKPOINT: {problem}") from None
     if version != FORMAT or offset != len(body):
@@ -176,3 +173,17 @@ def decode_checkpoint(body: Buffer) -> SegmentCheckpoint:
     return SegmentCheckpoint(
         identity, number, previous, previous_end, bool(recycled), tuple(groups)
     )
+
+
+def _decode_group(body: Buffer, offset: int) -> tuple[GroupCheckpoint, int]:
+    """Decode the group at `offset` of a checkpoint. Return it, and the offset of the next group."""
+    group, term, vote, released_index, released_term, first_live, last_index, config_bytes = (
+        _GROUP.unpack_from(body, offset)
+    )
+    config_start = offset + _GROUP.size
+    config_end = config_start + config_bytes
+    config = bytes(body[config_start:config_end])
+    checkpoint = GroupCheckpoint(
+        group, term, vote, released_index, released_term, first_live, last_index, config
+    )
+    return checkpoint, config_end

@@ -70,15 +70,14 @@ class SegmentIO:
         self._needs_zeros = policy is not None and policy.prepare == "zero_fill"
         self._tunable = fs if isinstance(fs, TunableFilesystem) else None
         if policy is not None:
-            self._mode = FileMode(policy.io == "direct", policy.sync == "o_dsync")
+            self._mode = FileMode(direct=policy.io == "direct", dsync=policy.sync == "o_dsync")
             self._full_sync = policy.sync == "fsync"
             assert self._tunable or self._mode == _PLAIN, "see `with_fallbacks`"
 
     def perform(self, operation: Operation) -> None:
         """Perform one operation. Raises OSError. `wal.operations` says which ones may be repeated."""
-        # The two operations of almost every job come first, because each class pattern takes as long as
-        # a small write. Code between a sync and the next write runs with cold caches, and takes three
-        # times as long.
+        # Almost every job is a write and a sync. They bypass the `match`, in which each class pattern
+        # takes as long as a small write.
         if type(operation) is Write or type(operation) is Sync:
             file = self._file
             if file is None or self._name != operation.name:
@@ -125,34 +124,44 @@ class SegmentIO:
         return f"{self._directory}/{name}"
 
     def _open(self, name: str) -> File:
+        """Return the open file with this name. If another file is open, close that first."""
         if self._file is None or self._name != name:
             self.close()
-            self._file = self._opened(self._path(name))
+            self._file = self._open_in_mode(self._path(name))
             self._name = name
         return self._file
 
-    def _opened(self, path: str) -> File:
+    def _open_in_mode(self, path: str) -> File:
+        """Open a file with the policy's flags. With O_DIRECT, wrap it so that it writes whole blocks."""
         if self._mode == _PLAIN or self._tunable is None:
             return self._fs.open(path)
         file = self._tunable.open_tuned(path, self._mode)
         if not self._mode.direct:
             return file
 
-        def read(length: int, offset: int) -> bytes:
+        def read_unaligned(length: int, offset: int) -> bytes:
             with closing(self._fs.open_read(path)) as plain:
                 return plain.pread(length, offset)
 
-        return BlockFile(file, read)
+        return BlockFile(file, read_unaligned)
 
     def _zero_fill(self, file: File, offset: int, length: int) -> None:
-        """An emulated disk says in advance that zeros are slow, so that a cluster on it starts at once."""
-        is_slow = getattr(self._fs, "has_slow_zeros", False)
-        if self._needs_zeros or (not is_slow and (self._mode.direct or self.zeros.admit(length))):
+        """Make a range read as zeros: write them, or only reserve the blocks if the disk is too slow for that."""
+        if self._needs_zeros:
+            writes_zeros = True
+        elif getattr(self._fs, "has_slow_zeros", False):
+            writes_zeros = (
+                False  # an emulated disk says so in advance, so that its cluster starts at once
+            )
+        else:
+            writes_zeros = self._mode.direct or self.zeros.admit(length)
+        if writes_zeros:
             file.zero_fill(offset, length)
         else:
             _reserve_zeros(file, offset, offset + length)
 
     def _advise(self, advice: DropCache | StartWriteback) -> None:
+        """Pass advice about the page cache to the file."""
         file = self._open(advice.name)
         assert isinstance(file, TunedFile), "see `with_fallbacks`"
         if isinstance(advice, DropCache):
@@ -161,26 +170,35 @@ class SegmentIO:
             file.start_writeback(advice.offset, advice.length)
 
     def _create(self, name: str) -> None:
+        """Create an empty file. If an earlier attempt has left one, empty that."""
         self.close()
         path = self._path(name)
-        if self.deleter and name in self.deleter.pending.copy() and not self.deleter.wait():
-            raise self.deleter.failure or OSError(errno.ENOSPC, "No space left on device", path)
+        deleter = self.deleter
+        # A pending deletion of the same name would remove the new file, so it must finish first.
+        if deleter and name in deleter.pending.copy() and not deleter.wait():
+            raise deleter.failure or OSError(errno.ENOSPC, "No space left on device", path)
         if self._fs.exists(path):
             self._open(name).truncate(0)
             return
         file = self._fs.open(path, create=True)
         if self._mode == _PLAIN:
-            self._file, self._name = file, name
+            self._file = file
+            self._name = name
         else:
-            file.close()
+            file.close()  # the first write opens it again, with the policy's flags
 
     def _unlink(self, name: str) -> None:
+        """Remove a file if it exists, through the deleter if possible."""
         if name == self._name:
             self.close()  # the disk keeps the space of a removed file while it is open
         if self._fs.exists(self._path(name)) and not self._delete_later(name):
             self._fs.unlink(self._path(name))
 
     def _delete_later(self, name: str) -> bool:
+        """Pass a file to the deleter. Return False if the caller must remove it instead.
+
+        A segment is renamed to a spare file first, so that recovery ignores it if a crash precedes the deletion.
+        """
         if self.deleter is None or is_finalizing():
             return False
         if (number := segment_number(name)) is not None:
@@ -195,19 +213,24 @@ class SegmentIO:
         return True
 
     def _rename(self, source: str, target: str) -> None:
+        """Rename a file. If the source is missing, an earlier attempt of the same job has renamed it."""
         if self._fs.exists(self._path(source)):
             self._fs.rename(self._path(source), self._path(target))
 
 
 def _reserve_zeros(file: File, begin: int, end: int) -> None:
-    """Let a range read as zeros. Beyond the end of the file, reserved blocks do that without a write."""
-    old_end = min(max(begin, file.size()), end)
-    if begin < old_end:
-        file.zero_fill(begin, old_end - begin)
-    if old_end < end:
+    """Make a range read as zeros, with as few writes as possible.
+
+    Old data in the file must be overwritten. Beyond its end, reserved blocks read as zeros without a write.
+    """
+    old_data_end = min(max(begin, file.size()), end)
+    if begin < old_data_end:
+        file.zero_fill(begin, old_data_end - begin)
+    if old_data_end < end:
         try:
-            file.allocate(old_end, end - old_end)
+            file.allocate(old_data_end, end - old_data_end)
         except OSError as error:
-            if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP):
+            is_unsupported = error.errno in (errno.EINVAL, errno.EOPNOTSUPP)
+            if not is_unsupported:
                 raise
-            file.zero_fill(old_end, end - old_end)
+            file.zero_fill(old_data_end, end - old_data_end)

@@ -41,6 +41,7 @@ def settle_at_exit(writer: Writer) -> None:
 
 
 def _settle() -> None:
+    """Wait until all writers are idle, for at most `SETTLE_S` in total."""
     deadline = monotonic() + SETTLE_S
     for writer in list(_writers):
         while not writer.is_settled() and monotonic() < deadline:

@@ -15,7 +15,9 @@ from typing import Final, NamedTuple
 from wal.group_log import BatchRef, GroupLog
 
 _SPAN_BITS: Final = 20
+"""A span is one MiB of a segment."""
 _MARK_BITS: Final = 10
+"""Within a span, the first batch of each KiB has a mark."""
 _BASE_INDEX: Final = attrgetter("base_index")
 
 
@@ -30,7 +32,7 @@ class _Span(NamedTuple):
 
 @dataclass(slots=True)
 class SparseGroupLog(GroupLog):
-    """`by_base` has only the first batch of each span."""
+    """A `GroupLog` whose `by_base` has only the first batch of each span. Marks locate the others."""
 
     _spans: list[_Span] = field(default_factory=list)
     """It only grows or is replaced, so other threads can search it."""
@@ -40,46 +42,57 @@ class SparseGroupLog(GroupLog):
     """The indexes of each batch without a body, which a repair has written for lost records."""
 
     def span_of(self, index: int) -> _Span | None:
-        """Return the span with a written entry; None if that span was released."""
+        """Return the span that contains the written entry `index`; None if that span was released."""
         spans = self._spans
         after = bisect_right(spans, index, key=_BASE_INDEX)
         return spans[after - 1] if after else None
 
     def position_before(self, index: int) -> int:
-        """Return the position of a batch less than 1 KiB before that of a written entry; 0 if it was released."""
-        if (span := self.span_of(index)) is None:
+        """Return where a search for a written entry should begin; 0 if the entry was released.
+
+        That is the position of the last marked batch at or before the entry's, less than 1 KiB away.
+        """
+        span = self.span_of(index)
+        if span is None:
             return 0
-        base, position, marks = span
-        low_bits = (1 << _SPAN_BITS) - 1
-        mark = marks[bisect_right(marks, (index - base) << _SPAN_BITS | low_bits) - 1]
-        return position + (mark & low_bits)
+        position_mask = (1 << _SPAN_BITS) - 1
+        # Marks sort by their index, which is in the high bits. This is the highest mark that `index` could have.
+        mark_max = ((index - span.base_index) << _SPAN_BITS) | position_mask
+        mark = span.marks[bisect_right(span.marks, mark_max) - 1]
+        return span.position + (mark & position_mask)
 
     def place(self, ref: BatchRef) -> None:
         """Note a batch if it is the first of a span or of a KiB."""
         if not ref.size:
             self.lost += (range(ref.base_index, ref.last_index + 1),)
-        distance = self._marked ^ ref.position
-        if not self._spans or distance >> _SPAN_BITS:
+        is_new_span = ref.position >> _SPAN_BITS != self._marked >> _SPAN_BITS
+        if is_new_span or not self._spans:
             GroupLog.place(self, ref)
             self._spans.append(_Span(ref.base_index, ref.position, array("Q", [0])))
             self._marked = ref.position
-        elif distance >> _MARK_BITS:
-            base, position, marks = self._spans[-1]
-            marks.append((ref.base_index - base) << _SPAN_BITS | ref.position - position)
+        elif ref.position >> _MARK_BITS != self._marked >> _MARK_BITS:
+            span = self._spans[-1]
+            relative_index = ref.base_index - span.base_index
+            relative_position = ref.position - span.position
+            span.marks.append((relative_index << _SPAN_BITS) | relative_position)
             self._marked = ref.position
 
     def begins_batch(self, index: int) -> bool:
-        """Trust the owner, who releases only up to the end of a span or of an append."""
+        """Return True, because this index cannot tell. `Wal` releases only up to the end of a span or of an append."""
         return True
 
     def _release(self, index: int, term: int) -> None:
+        """Release the entries up to `index`, and drop the spans that have no later entry."""
         if index <= self.released_index:
             return
-        self.released_index, self.released_term = index, term
+        self.released_index = index
+        self.released_term = term
         if index >= self.last_index:
-            self.last_index, spans = index, len(self._spans)
+            self.last_index = index
+            first_kept = len(self._spans)
         else:
-            spans = max(0, bisect_right(self._spans, index + 1, key=_BASE_INDEX) - 1)
-        for span in self._spans[:spans]:
+            # Keep the span that contains the first live entry.
+            first_kept = max(0, bisect_right(self._spans, index + 1, key=_BASE_INDEX) - 1)
+        for span in self._spans[:first_kept]:
             self._leave(self.by_base.pop(span.base_index))
-        self._spans = self._spans[spans:]
+        self._spans = self._spans[first_kept:]

@@ -21,28 +21,37 @@ PAUSE_BYTES: Final = 256 << 20
 
 
 class ZeroCost:
-    """For one log."""
+    """Measures what zeros add to the syncs of one log, and pauses the zeros while that is too much."""
 
     def __init__(self) -> None:
         self.timed_bytes = 0
         """The zeros whose cost is not known yet. While there are any, the caller reports each sync."""
         self._with_zeros_ns: int | None = None
-        self._slow_steps = self._pause_bytes = 0
+        """The time of the first sync after these zeros."""
+        self._slow_steps = 0
+        self._pause_bytes = 0
+        """Bytes that are still only reserved, before zeros are tried again."""
 
     def admit(self, size: int) -> bool:
         """Tell whether to write the next `size` zeros, instead of reserving their blocks."""
         if self._pause_bytes > 0:
             self._pause_bytes -= size
             return False
-        self.timed_bytes, self._with_zeros_ns = size, None
+        self.timed_bytes = size
+        self._with_zeros_ns = None
         return True
 
     def synced(self, took_ns: int) -> None:
-        """Note a sync."""
+        """Note the time of a sync after a step of zeros.
+
+        The first sync writes the zeros, and the second does not. So their difference is the cost of the zeros.
+        """
         if self._with_zeros_ns is None:
             self._with_zeros_ns = took_ns
             return
-        is_slow = self._with_zeros_ns - took_ns > max(SLOW_NS, SLOW_NS_PER_BYTE * self.timed_bytes)
-        self._slow_steps, self.timed_bytes = self._slow_steps + 1 if is_slow else 0, 0
+        cost_ns = self._with_zeros_ns - took_ns
+        is_slow = cost_ns > max(SLOW_NS, SLOW_NS_PER_BYTE * self.timed_bytes)
+        self._slow_steps = self._slow_steps + 1 if is_slow else 0
+        self.timed_bytes = 0
         if self._slow_steps >= SLOW_STEPS:
             self._pause_bytes = PAUSE_BYTES

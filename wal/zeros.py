@@ -1,4 +1,4 @@
-"""Counts the zeros with which this process prepares files, so that figures can show them apart from data."""
+"""Counts the zeros with which this process prepares files, so that metrics can show them apart from data."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ from typing import Final
 
 
 class ZeroCounter:
-    """Any thread may add to it. A write counts before it begins, so the kernel's count is never ahead."""
+    """Counts written zeros, on any thread.
+
+    A write counts before it begins. So a reader who subtracts `total` from the kernel's count of written bytes never
+    takes zeros for data.
+    """
 
     def __init__(self) -> None:
         self._by_thread: dict[int, int] = {}
@@ -17,7 +21,7 @@ class ZeroCounter:
 
     @contextmanager
     def writing(self, size: int) -> Iterator[None]:
-        """Count the write in the block, unless it fails."""
+        """Count `size` zeros that the `with` block writes. If the block fails, take them back."""
         thread = threading.get_ident()
         self._by_thread[thread] = self._by_thread.get(thread, 0) + size
         try:

@@ -110,14 +110,14 @@ def torn_tail_taken_for_corruption() -> AbstractContextManager[object]:
 @contextmanager
 def log_ends_at_its_first_damage() -> Iterator[None]:
     """Recovery cuts off whatever it cannot read."""
-    original = _Recovery._judge_end
+    original = _Recovery._check_end
 
     def without_the_seal(self: _Recovery) -> None:
         self._sealed_end = None
         original(self)
 
     with (
-        patch.object(_Recovery, "_judge_end", without_the_seal),
+        patch.object(_Recovery, "_check_end", without_the_seal),
         damage_bugs.corruption_taken_for_a_torn_tail(),
         damage_bugs.lost_log_begun_anew(),
     ):
