@@ -25,6 +25,7 @@ from node.ports import (
     LogStore,
     ReplySink,
     SnapshotError,
+    StateMachine,
     StoredGroup,
     Transport,
     Unsent,
@@ -193,6 +194,8 @@ class Ports(msgspec.Struct, frozen=True):
     unsent: Callable[[], Unsent] = Unsent
     trace: MessageTrace | None = None
     """Where the node notes its syncs, and what its cores remark. None: nobody reads that."""
+    wrap_machine: Callable[[GroupId, StateMachine], StateMachine] = lambda _, machine: machine
+    """Gets the restored machine of each group, and returns the one to use. The simulator observes it in this way."""
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
@@ -267,7 +270,7 @@ class _GroupFactory:
         machine, start = _restore_machine(core, ports, noop)
         group = GroupRuntime(
             core,
-            machine,
+            ports.wrap_machine(number, machine),
             ports.store,
             ports.replies,
             shared=self.shared,

@@ -333,8 +333,6 @@ class SimNode:
             return False
         self.disk.fuse = self.unsynced_in = None
         self.tore = found.torn is not None
-        for number, group in self._multi.groups.items():
-            group.machine = _Observed(group.machine, self._world, (self.node, number))
         self.up = True
         self._world.started(self)
         self._arm_timer()
@@ -369,6 +367,7 @@ class SimNode:
             is_crossing=is_crossing,
             unsent=partial(self._world.network.unsent, self.node),
             trace=self._world.message_trace(self.node),
+            wrap_machine=lambda group, machine: _Observed(machine, self._world, (self.node, group)),
         )
         multi = assemble(member, stored_groups(found), ports)
         for number in list(
