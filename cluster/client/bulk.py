@@ -270,7 +270,7 @@ class Bulk:
 class BulkPart:
     """Operations of one bulk and one group that wait or travel together."""
 
-    __slots__ = ("bulk", "count", "deadline", "is_read", "places", "size", "submitted")
+    __slots__ = ("bulk", "count", "deadline", "is_expired", "places", "size", "submitted")
 
     def __init__(self, bulk: Bulk, places: Sequence[int]) -> None:
         self.bulk = bulk
@@ -279,7 +279,8 @@ class BulkPart:
         self.size = sum(_pick(bulk.listed.sizes, places))
         self.submitted = bulk.submitted
         self.deadline = bulk.deadline
-        self.is_read = isinstance(bulk.listed, KeyList)
+        self.is_expired = False
+        """See `Pending.is_expired`."""
 
     @property
     def sizes(self) -> Sequence[int]:

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from sys import is_finalizing
 
 from cluster.client.bulk import Writes
-from cluster.client.engine import Call, Subject, on_client_thread
+from cluster.client.engine import on_client_thread
+from cluster.client.request import Call, Subject
 from cluster.client.types import (
     ClientError,
     Completion,

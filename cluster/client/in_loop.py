@@ -13,11 +13,13 @@ stop coming. The calls of a lone client do not wait.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.client.api import AsyncClient, complete_on_loop
 from cluster.client.connections import Endpoints
-from cluster.client.engine import Call, Engine
+from cluster.client.engine import Engine
+from cluster.client.request import Call
 from cluster.client.types import ClientConfig
 from node.raft.types import NodeId
 from node.wire.client import ReplyOrigin
@@ -35,7 +37,7 @@ GATHER_S_MAX: Final = 0.05
 class _LoopEngine(Engine):
     """An `Engine` whose turns are callbacks of the running loop. Only that loop may use it."""
 
-    _aims_writes = True
+    _pins_writes = True
 
     def _start(self) -> None:
         self._is_gathering = False
@@ -48,9 +50,9 @@ class _LoopEngine(Engine):
         self._loop.add_reader(self._connections.fileno(), self._step)
         self._wake()
 
-    def submit(self, call: Call) -> None:
+    def submit(self, calls: Sequence[Call]) -> None:
         """See `Engine`."""
-        super().submit(call)
+        super().submit(calls)
         if not self._is_gathering and max(self._crowd, len(self._calls)) >= CROWD:
             self._is_gathering, now = True, self._loop.time()
             self._gather(0, now, now + GATHER_S_MAX)

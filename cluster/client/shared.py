@@ -65,12 +65,6 @@ class Shared[PipelineT]:
         """Return the time in which a ready node answers a small request, at any distance."""
         return self.config.request_timeout_ns + (self.allowance_ns(0) if self.allowance_ns else 0)
 
-    def take_request_id(self) -> int:
-        """Return an id that this core has not used before."""
-        request_id = self.next_request_id
-        self.next_request_id += 1
-        return request_id
-
     def session_nonce(self) -> bytes:
         """Return the nonce for a session that the next request opens."""
         return SESSION_NONCE.pack(self.nonce, self.next_request_id) if self.nonce else b""

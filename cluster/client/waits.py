@@ -6,11 +6,13 @@ window nor a route with other requests.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.client.pipeline import Pipeline
-from cluster.client.request import Attempt, Flight, Pending, ReadFlight
+from cluster.client.request import Flight, Pending, ReadFlight
 from cluster.client.types import ModelQuery
+from cluster.client.window import Window
 from node.kv.model import waiting_query
 from wal.common.quantities import MS
 
@@ -30,37 +32,45 @@ class WaitPipeline(Pipeline):
     """A `Pipeline` in which the silence of a node counts only after the wait of the query."""
 
     _room = 0
+    """How many more requests may leave before `_refill_at`."""
     _refill_at = 0
 
     def poll(self, now: int) -> None:
-        """See `Pipeline.poll`."""
+        """Do what `Pipeline.poll` does, but send at most `_SENT_PER_MS` requests in a millisecond."""
         if now >= self._refill_at:
-            self._room, self._refill_at = _SENT_PER_MS, now + MS
+            self._room = _SENT_PER_MS
+            self._refill_at = now + MS
         super().poll(now)
 
     def next_event(self) -> int:
-        """See `Pipeline.next_event`."""
+        """Return when to poll next. If this millisecond's requests are used up, that includes its end."""
         event = super().next_event()
         return event if self._room else min(event, self._refill_at)
 
     def _timed(self) -> list[Flight]:
-        return list(self._windows[True].awaited.values())
+        """Return all awaited requests: the answers have no order, so every clock runs."""
+        return list(self._read_window.awaited.values())
 
     def _may_send(self) -> bool:
         return self._room > 0
 
-    def _send(self, flight: Flight, now: int) -> None:
-        self._room -= 1
-        super()._send(flight, now)
+    def _send(self, flights: Sequence[Flight], now: int) -> None:
+        self._room -= len(flights)
+        super()._send(flights, now)
 
-    def _next_flight(self) -> Flight | None:
-        if not self._reads or len(self._windows[True].flights) >= WAITS_MAX:
-            return None
-        return ReadFlight([self._reads.popleft()], self._mode)
+    def _next_reads(self) -> Sequence[Flight]:
+        """Build a request for the next read alone, unless `WAITS_MAX` are in flight."""
+        if not self.reads or len(self._read_window.flights) >= WAITS_MAX:
+            return ()
+        return [ReadFlight([self.reads.popleft()], self._mode)]
 
     def _timeout(self, flight: Flight) -> int:
-        waits = (wait_ns(one.subject) for one in flight.live() if isinstance(one, Pending))
+        """Return the usual timeout, plus the time for which the node may park the read."""
+        waits = (wait_ns(read.subject) for read in flight.live() if isinstance(read, Pending))
         return max(waits, default=0) + super()._timeout(flight)
 
-    def _learn_service(self, answered: Flight, request_id: int, attempt: Attempt, now: int) -> None:
+    def _learn_answer_time(self, window: Window, flight: Flight, request_id: int, now: int) -> None:
         """Learn nothing: the time of an answer says nothing about the node."""
+
+    def _restart_clock(self, window: Window, answered_id: int, now: int) -> None:
+        """Leave the clocks alone: no parked read waits for the answer to another."""

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from cluster.client.pace import Pace
 from cluster.client.request import Attempt, Flight
+from node.raft.types import NodeId
 
 
 class Window:
-    """A node answers in order. So only the oldest attempt has a running clock, and passes it on when it ends."""
+    """The unfinished requests of one kind, and the clocks of their timeouts.
+
+    A node answers in order. So only the oldest attempt has a running clock, and passes it on when it ends.
+    """
 
     __slots__ = ("_timeout", "awaited", "flights", "pace")
 
@@ -17,27 +21,40 @@ class Window:
         """`timeout` returns how long the answer to a request may take once it is the next one due."""
         self._timeout = timeout
         self.flights: dict[Flight, None] = {}
-        """The oldest first."""
+        """All unfinished requests, the oldest first."""
         self.awaited: dict[int, Flight] = {}
-        """Those that do not wait to be sent, by their `current` attempt and in its order."""
+        """The requests that were sent, by the id of their `current` attempt and in the order of these ids."""
         self.pace = Pace()
 
-    def sent(self, flight: Flight, request_id: int, attempt: Attempt) -> None:
-        """Wait for the answer to a new attempt."""
-        flight.attempts[request_id], self.awaited[request_id] = attempt, flight
-        flight.current, flight.sent_at = request_id, attempt.since
-        flight.timeout_at = attempt.since + self._timeout(flight)
+    def start_attempts(
+        self, flights: Sequence[Flight], first_id: int, node: NodeId, now: int
+    ) -> None:
+        """Wait for the answers to new attempts with consecutive ids. All get the timeout of the first."""
+        timeout_at = now + self._timeout(flights[0])
+        for request_id, flight in enumerate(flights, first_id):
+            if not flight.number:  # its first attempt
+                flight.number = request_id
+                self.flights[flight] = None
+            flight.attempts[request_id] = Attempt(node, now)
+            flight.current = request_id
+            flight.sent_at = now
+            flight.timeout_at = timeout_at
+            self.awaited[request_id] = flight
 
     def pass_clock(self, request_id: int, since: int) -> None:
-        """Let the clock of the attempt after this one start at `since`, unless it has started later."""
-        for later, flight in self.awaited.items():
-            if later > request_id:
-                if since >= (attempt := flight.attempts[later]).since:
-                    attempt.since, flight.timeout_at = since, since + self._timeout(flight)
+        """Let the clock of the next attempt after `request_id` start at `since`, unless it has started later."""
+        for later_id, flight in self.awaited.items():
+            if later_id > request_id:
+                attempt = flight.attempts[later_id]
+                if since >= attempt.since:
+                    attempt.since = since
+                    flight.timeout_at = since + self._timeout(flight)
                 return
 
     def stop_waiting(self, flight: Flight) -> None:
-        """Wait no longer for the current attempt, if there is one. A late answer still counts."""
-        if self.awaited.pop(flight.current, None) and flight.current in flight.attempts:
-            self.pass_clock(flight.current, flight.attempts[flight.current].since)
+        """Wait no longer for the current attempt of a request, if it has one. A late answer still counts."""
+        request_id = flight.current
         flight.current = 0
+        was_awaited = self.awaited.pop(request_id, None) is not None
+        if was_awaited and request_id in flight.attempts:  # unanswered, so it still has the clock
+            self.pass_clock(request_id, flight.attempts[request_id].since)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from cluster.client.core import ClientCore
+from cluster.client.request import Call
 from cluster.client.types import ClientConfig, Outgoing
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
@@ -68,7 +69,10 @@ class Script:
         return self.write(commands.put(key, value), timeout_ns)
 
     def write(self, operation: commands.Operation, timeout_ns: int = 10 * SECOND):
-        return self.core.submit_write(operation, self.now, self.now + timeout_ns)
+        (ticket,) = self.core.submit_writes([Call(operation, self.now + timeout_ns)], self.now)
+        if any(done.ticket == ticket for done in self.core.completions[-1:]):
+            raise self.core._shared.completions.pop().error  # the core has refused it at once
+        return ticket
 
     def read(self, query, timeout_ns: int = 10 * SECOND, node=None, mode=None):
         return self.core.submit_read(query, self.now, self.now + timeout_ns, node, mode)
@@ -91,7 +95,7 @@ class Script:
             parts = encode_write_reply(origin, self.apply(sent))
         else:
             parts = encode_read_reply(origin, self.machine.query_all(sent.request.queries))
-        self.core.receive(sent.node, parts, self.now)
+        self.core.receive(sent.node, [parts], self.now)
         return self.done()
 
     def answer(self, sent: Sent, results: list):
@@ -101,12 +105,12 @@ class Script:
             parts = encode_write_reply(origin, Outcomes(results))
         else:
             parts = encode_read_reply(origin, results)
-        self.core.receive(sent.node, parts, self.now)
+        self.core.receive(sent.node, [parts], self.now)
         return self.done()
 
     def refuse(self, sent: Sent, status: Status, leader: int = 0, term: int = 1, text: str = ""):
         parts = encode_refusal(self.origin(sent, leader, term), status, text)
-        self.core.receive(sent.node, parts, self.now)
+        self.core.receive(sent.node, [parts], self.now)
         return self.done()
 
     def done(self):

@@ -15,7 +15,8 @@ import psutil
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load, LoadReport
 from cluster.emulator.load.workload import synthetic
 from cluster.emulator.status.frames import ClusterFrame
 from tests.support import meters

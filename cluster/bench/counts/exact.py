@@ -24,6 +24,7 @@ from cluster.bench.children import run_python
 from cluster.bench.counts.meters import Work, repeat
 from cluster.client.bulk import PutList
 from cluster.client.core import ClientCore
+from cluster.client.request import Call
 from cluster.client.types import Get
 from cluster.testing.sim.world.driver import DiskTimes
 from cluster.testing.sim.world.heap import Action, EventHeap
@@ -110,6 +111,9 @@ class _World:
     def wait(self, duration_ns: int) -> None:
         self.heap.run_until(self.heap.now + duration_ns)
 
+    def submit_write(self, operation: commands.Operation, now: int, deadline: int) -> None:
+        self.client.submit_writes([Call(operation, deadline)], now)
+
     def request(self, submit: Callable[[Any, int, int], object], subject: object) -> None:
         submit(subject, self.heap.now, self.heap.now + SECOND)
         while not (done := self.client.take_completions()):
@@ -120,7 +124,7 @@ class _World:
 
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if target == _CLIENT:
-            self.heap.run_as(target, self.client.receive, source, frame, self.heap.now)
+            self.heap.run_as(target, self.client.receive, source, [frame], self.heap.now)
         else:
             self.heap.run_as(target, self._nodes[target].receive, source, frame)
 
@@ -160,7 +164,7 @@ def main() -> None:
     world.wait(SECOND)
     client, request = world.client, world.request
     cases = (
-        ("put", 100, partial(request, client.submit_write, commands.put(KEY, VALUE))),
+        ("put", 100, partial(request, world.submit_write, commands.put(KEY, VALUE))),
         ("batch", 10, partial(request, client.submit_bulk, PutList(BATCH))),
         ("read", 100, partial(request, client.submit_read, Get(KEY))),
         ("idle second", 10, partial(world.wait, SECOND)),

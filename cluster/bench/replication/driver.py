@@ -21,7 +21,8 @@ from cluster.bench.replication.bare_pipe import KEY_BYTES, Plan, make_values, te
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientConfig
-from cluster.emulator.load.run import OUTSTANDING_MAX, Load, LoadPlan
+from cluster.emulator.load.plan import OUTSTANDING_MAX, LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import Item, Workload
 from node.limits import REPLIES_PER_SESSION_MAX
 from node.raft.types import NodeId

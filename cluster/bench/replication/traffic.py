@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
 from cluster.client.types import IndefiniteError
 from cluster.emulator.load import run
+from cluster.emulator.load.plan import OUTSTANDING_MAX, LoadPlan
 from cluster.emulator.load.workload import Item, Workload
 
 Done = Callable[[object], object]
@@ -71,7 +72,7 @@ class Traffic:
         """An answer starts the next operation. On a client's own thread, that could block, and would change its batches."""
         items = (Item(load.key(number), b"") for number in count())
         workload = Workload("a bench's keys", load.keys, 0, lambda _: items)
-        plan = run.LoadPlan(workload, load.callers or run.OUTSTANDING_MAX, rate=load.per_s or None)
+        plan = LoadPlan(workload, load.callers or OUTSTANDING_MAX, rate=load.per_s or None)
         self._loop = run.Load(self, plan, self)
         self.stop = self._loop.stop
 
@@ -107,7 +108,7 @@ class Traffic:
             raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s")
 
     def put_nowait(self, key: bytes, _value: bytes, _timeout: float, /) -> Future[None]:
-        """See `run.Writable`. The sender has the value, and may read instead."""
+        """See `cluster.emulator.load.puts.Writable`. The sender has the value, and may read instead."""
         done = Future[None]()
         self._send(key, lambda error: self._answers.submit(_settle, done, error))
         return done

@@ -22,9 +22,12 @@ from cluster.emulator.knobs.load import load_regions
 from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.load.arrivals import PoissonArrivals
 from cluster.emulator.load.audit import AuditedKeys, key_of
+from cluster.emulator.load.plan import OPEN_BYTES_MAX, LoadPlan
+from cluster.emulator.load.puts import Writable, sink_of
 from cluster.emulator.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
 from cluster.emulator.load.regions import Latencies, TimedRegions, region_load
-from cluster.emulator.load.run import OPEN_BYTES_MAX, LatencyHistogram, Load, LoadPlan, Writable
+from cluster.emulator.load.run import Load
+from cluster.emulator.load.tally import LatencyHistogram
 from cluster.emulator.load.timing import WriteTiming
 from cluster.emulator.load.window import SendWindow
 from cluster.emulator.load.writers import Connect, Placement, Writers
@@ -363,14 +366,15 @@ class LiveLoad:
             rate=shape.rate or None, is_ceiling=bool(shape.rate) and not arrivals, arrivals=arrivals,
         )  # fmt: skip
         own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
-        sender = SendWindow(own or target, shape.window) if shape.window else None
+        sink = sink_of(own or target)
+        sender = SendWindow(sink, shape.window) if shape.window else None
         if arrivals and not sender:
             puts_min = max(2 * SYNCS_AHEAD, OPEN_AHEAD_BYTES // shape.value_bytes)
-            sender = SendWindow(own or target, puts_min, OPEN_AHEAD_S)
-        client: Writable = sender or own or target
+            sender = SendWindow(sink, puts_min, OPEN_AHEAD_S)
+        client = sender or sink
         checker = regions = None
         if shape.read_percent and own:
-            client = ReadsAndWrites(client.put_nowait, own.get_nowait)
+            client = ReadsAndWrites(client, own.get_nowait)
             checker = CheckedReads(keys, due_ns)
             plan = replace(
                 plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
@@ -378,8 +382,7 @@ class LiveLoad:
             )  # fmt: skip
         if shape.placement.regions:
             regions = TimedRegions(checker or keys, shape.placement.regions, due_ns)
-        load = Load(client, plan, regions or checker or keys)
-        load.timing = self.timing if own else None
+        load = Load(client, plan, regions or checker or keys, timing=self.timing if own else None)
         with self._changed:
             if (shape, epoch) != (self._shape, self._epoch):
                 return

@@ -22,7 +22,8 @@ from cluster.client.types import (
     stale,
 )
 from cluster.emulator.load.audit import AuditedKeys
-from cluster.emulator.load.run import LatencyHistogram
+from cluster.emulator.load.puts import PutSink
+from cluster.emulator.load.tally import LatencyHistogram
 
 MODES: Final[Mapping[str, ReadMode]] = {
     "linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "stale": stale(5),
@@ -32,11 +33,13 @@ PATIENT: Final = ClientConfig(request_timeout_ns=ClientConfig().request_timeout_
 """For reads from followers. After a few late answers, a usual client would send them to the leader for a whole term."""
 
 
-class ReadsAndWrites(NamedTuple):
+class ReadsAndWrites:
     """A client for `Load` whose reads do not wait in the `SendWindow` of its puts."""
 
-    put_nowait: Callable[[bytes, bytes, float], Any]
-    get_nowait: Callable[..., Any]
+    def __init__(self, sink: PutSink, get_nowait: Callable[..., Any]) -> None:
+        self.puts_max = sink.puts_max
+        self.put_each = sink.put_each
+        self.get_nowait = get_nowait
 
 
 @dataclass(slots=True)

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 from cluster.client.types import ClientError
 from cluster.emulator.load.audit import PREFIX
-from cluster.emulator.load.run import LatencyHistogram, Observer
+from cluster.emulator.load.submitter import Observer
+from cluster.emulator.load.tally import LatencyHistogram
 from cluster.emulator.status.knobs import RegionLoad
 
 

@@ -10,37 +10,48 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from concurrent.futures import Future
-from functools import partial
-from typing import Any, Final
+from collections.abc import Sequence
+from itertools import batched
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.types import ClientError, DefiniteError
-from cluster.emulator.load.run import Writable
+
+if TYPE_CHECKING:
+    from cluster.client.api import PutListener, TaggedPut
+    from cluster.emulator.load.puts import PutSink
 
 AHEAD_S: Final = 0.25
 
 
 class SendWindow:
-    """A `Writable` that sends `puts_min` puts ahead, plus as many as its target has answered in the last `ahead_s`. Thread-safe."""
+    """A `PutSink` that sends `puts_min` puts ahead, plus as many as its target has answered in the last `ahead_s`.
 
-    def __init__(self, target: Writable, puts_min: int, ahead_s: float = AHEAD_S) -> None:
-        self._target, self._puts_min, self._ahead_s = target, puts_min, ahead_s
+    It serves one run of a load, whose puts all have the same timeout and listener. Thread-safe.
+    """
+
+    def __init__(self, target: PutSink, puts_min: int, ahead_s: float = AHEAD_S) -> None:
+        self._target = target
+        self.puts_max = target.puts_max
+        self._puts_min = puts_min
+        self._ahead_s = ahead_s
+        self._timeout_s = 0.0
+        self._listener: PutListener = lambda _: None
         self._lock = threading.Lock()
-        """Guards the fields below. No callback runs while it is held."""
-        self._waiting: deque[tuple[Future[Any], tuple[bytes, bytes, float]]] = deque()
-        self._size, self._in_flight = puts_min, 0
+        """Guards the fields below. No listener runs while it is held."""
+        self._waiting: deque[TaggedPut] = deque()
+        self._size = puts_min
+        self._in_flight = 0
         self._answered_s: deque[float] = deque()
         self._resized_s = time.monotonic()
 
-    def put_nowait(self, key: bytes, value: bytes, timeout: float, /) -> Any:
-        """See `Writable`."""
+    def put_each(self, puts: Sequence[TaggedPut], timeout_s: float, listener: PutListener) -> None:
+        """See `PutSink`."""
+        self._timeout_s = timeout_s
+        self._listener = listener
         with self._lock:
-            if self._in_flight >= self._size:
-                waiting: Future[Any] = Future()
-                self._waiting.append((waiting, (key, value, timeout)))
-                return waiting
-            self._in_flight += 1
-        return self._send(key, value, timeout)
+            self._waiting += puts
+            admitted = self._admit()
+        self._send(admitted)
 
     @property
     def waiting(self) -> int:
@@ -50,38 +61,40 @@ class SendWindow:
     def withdraw(self, reason: str) -> None:
         """Fail the puts that have not been sent."""
         with self._lock:
-            withdrawn, self._waiting = self._waiting, deque()
-        for waiting, _ in withdrawn:
-            waiting.set_exception(DefiniteError(reason))
+            withdrawn = self._waiting
+            self._waiting = deque()
+        if withdrawn:
+            self._listener([(tag, DefiniteError(reason)) for _, _, tag in withdrawn])
 
-    def _send(self, key: bytes, value: bytes, timeout: float) -> Any:
-        try:
-            sent = self._target.put_nowait(key, value, timeout)
-        except ClientError as error:
-            sent = Future()
-            sent.set_exception(error)
-        sent.add_done_callback(self._answered)
-        return sent
+    def _admit(self) -> list[TaggedPut]:
+        """Take the oldest waiting puts for which the window has room. The caller holds the lock."""
+        room = min(len(self._waiting), self._size - self._in_flight)
+        admitted = [self._waiting.popleft() for _ in range(room)]
+        self._in_flight += len(admitted)
+        return admitted
 
-    def _answered(self, sent: Any) -> None:
-        if error := sent.exception():
-            self.withdraw(str(error))
+    def _send(self, admitted: Sequence[TaggedPut]) -> None:
+        for puts in batched(admitted, self._target.puts_max, strict=False):
+            try:
+                self._target.put_each(puts, self._timeout_s, self._answered)
+            except ClientError as error:
+                self._answered([(tag, error) for _, _, tag in puts])
+
+    def _answered(self, answers: list[tuple[Any, Any]]) -> None:
+        """Resize the window, send the puts that now have room, and pass the answers on. An error withdraws the rest."""
+        for _, answer in answers:
+            if isinstance(answer, Exception):
+                self.withdraw(str(answer))
+                break
         with self._lock:
-            self._answered_s.append(now_s := time.monotonic())
+            now_s = time.monotonic()
+            self._answered_s += [now_s] * len(answers)
             while self._answered_s[0] < now_s - self._ahead_s:
                 self._answered_s.popleft()
             if now_s >= self._resized_s + AHEAD_S:
-                self._size, self._resized_s = self._puts_min + len(self._answered_s), now_s
-            self._in_flight -= 1
-            room = min(len(self._waiting), self._size - self._in_flight)
-            admitted = [self._waiting.popleft() for _ in range(room)]
-            self._in_flight += len(admitted)
-        for waiting, put in admitted:
-            self._send(*put).add_done_callback(partial(_pass_on, waiting))
-
-
-def _pass_on(waiting: Future[Any], sent: Any) -> None:
-    if error := sent.exception():
-        waiting.set_exception(error)
-    else:
-        waiting.set_result(sent.result())
+                self._size = self._puts_min + len(self._answered_s)
+                self._resized_s = now_s
+            self._in_flight -= len(answers)
+            admitted = self._admit()
+        self._send(admitted)
+        self._listener(answers)

@@ -16,8 +16,9 @@ from typing import Final
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError, DefiniteError, GetResult
+from cluster.emulator.load.plan import LoadPlan
 from cluster.emulator.load.probe import AckTimes
-from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import Item, Workload, WorkloadError
 from node.kv.outcomes import Outcome
 
@@ -165,7 +166,7 @@ class DemoWriter(AckTimes):
         finally:
             self._end()
 
-    # ---- called by the loads (`cluster.emulator.load.run.Observer`) -----------------------------------
+    # ---- called by the loads (`cluster.emulator.load.submitter.Observer`) -----------------------------------
 
     def submitted(self, key: bytes, value: bytes | None) -> tuple[Item, float]:
         """Remember when a put was submitted."""

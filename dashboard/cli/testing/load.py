@@ -22,7 +22,8 @@ from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode
-    from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+    from cluster.emulator.load.plan import LoadPlan
+    from cluster.emulator.load.run import Load, LoadReport
     from cluster.emulator.load.workload import Workload
     from cluster.emulator.local import LocalCluster
     from cluster.testing.load.history import LoadHistory
@@ -119,7 +120,8 @@ def load(
 
     Writes that wait for an answer hold about 256 MiB at most, and 16 MiB with --rate.
     """
-    from cluster.emulator.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
+    from cluster.emulator.load.plan import OUTSTANDING_MAX, LoadPlan
+    from cluster.emulator.load.run import Interrupted, Load
     from cluster.emulator.load.workload import OWN_PREFIX
 
     is_adaptive = outstanding is None and rate is not None
@@ -224,7 +226,7 @@ def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
 
 
 def _unsent_line(report: LoadReport) -> str:
-    from cluster.emulator.load.run import OUTSTANDING_MAX
+    from cluster.emulator.load.plan import OUTSTANDING_MAX
 
     line = f"{report.unsent:,} more were not sent: --rate is above what this run could reach"
     if report.outstanding < OUTSTANDING_MAX:

@@ -34,7 +34,7 @@ from cluster.bench.report import BenchReport
 from cluster.bench.wal import bare as bare_loops
 from cluster.client.types import ClientConfig
 from cluster.common.exits import CommandError, Exit
-from cluster.emulator.load.run import LatencyHistogram
+from cluster.emulator.load.tally import LatencyHistogram
 from dashboard.cli.main import main
 from dashboard.cli.measure.bench import BENCHES
 from node.kv.commands import put

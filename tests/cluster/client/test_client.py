@@ -24,7 +24,8 @@ from cluster.client.types import (
     NoQuorumError,
     Range,
 )
-from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import synthetic
 from node.kv import commands
 from node.kv.commands import OutcomeCode

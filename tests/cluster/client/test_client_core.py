@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.client import pipeline as client_pipeline
+from cluster.client import queues
 from cluster.client.core import ClientCore
 from cluster.client.types import (
     LINEARIZABLE,
@@ -167,7 +167,7 @@ def test_acked_below_follows_the_oldest_unanswered_request():
 
 
 def test_a_stuck_request_holds_back_others_before_the_replicas_forget_it(monkeypatch):
-    monkeypatch.setattr(client_pipeline, "REPLIES_PER_SESSION_MAX", 8)
+    monkeypatch.setattr(queues, "REPLIES_PER_SESSION_MAX", 8)
     s = script(request_operations=2)
     s.machine = KeyValueMachine(SessionBounds(replies_per_session=8))
     s.open()
@@ -319,7 +319,7 @@ def test_a_leader_that_is_slow_but_steady_is_sent_no_copies_once_its_pace_is_kno
 def test_a_request_is_due_only_when_the_one_before_it_is_answered():
     # Four requests wait at once: the last is answered after 800 ms, 200 ms after the one before.
     s = opened(requests_in_flight=4, request_operations=1, request_timeout_ns=250 * MS)
-    s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE]._windows[False].pace.service_ns = MS
+    s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE]._write_window.pace.service_ns = MS
     assert copies_sent_to_a_steady_leader(s, service_ns=200 * MS, writes=4) == 0
 
 
@@ -336,8 +336,8 @@ def test_reads_do_not_teach_how_long_writes_take():
         assert s.poll() == []
         assert len(s.ok(write)) == 1
     pipeline = s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE]
-    assert pipeline._windows[False].pace.service_ns > 90 * MS
-    assert pipeline._windows[True].pace.service_ns < 10 * MS
+    assert pipeline._write_window.pace.service_ns > 90 * MS
+    assert pipeline._read_window.pace.service_ns < 10 * MS
 
 
 def test_after_a_lost_connection_the_next_node_is_asked_at_once():

@@ -37,7 +37,7 @@ def test_a_bug_in_the_clients_thread_blocks_no_caller(cluster, monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-@pytest.mark.parametrize("broken", ["submit_write", "take_completions", "abandon"])
+@pytest.mark.parametrize("broken", ["submit_writes", "take_completions", "abandon"])
 def test_a_core_that_fails_anywhere_blocks_no_caller(cluster, monkeypatch, broken):
     held(cluster)
     client = Client(cluster.endpoints, GENEROUS_S)

@@ -55,7 +55,7 @@ def test_no_reply_ends_a_client(seed: int) -> None:
             honest = true_replies(s, sent)
             for frame in mutants(seed * 1_000_000 + number, honest, MUTANTS_PER_REQUEST):
                 before = s.core.malformed, s.core.unexpected
-                s.core.receive(sent.node, frame, s.now)
+                s.core.receive(sent.node, [frame], s.now)
                 fates["malformed"] += s.core.malformed - before[0]
                 fates["unexpected"] += s.core.unexpected - before[1]
                 number += 1

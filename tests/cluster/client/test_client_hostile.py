@@ -107,7 +107,7 @@ class Hostile:
             self.serve(self.take(self.requests), fault)
         elif fault == "deliver" and self.replies:
             node, parts = self.take(self.replies)
-            self.s.core.receive(node, parts, self.s.now)
+            self.s.core.receive(node, [parts], self.s.now)
         elif fault == "wait":
             self.s.now += self.rng.choice([1, 5, 30]) * MS
         self.pump()
@@ -134,7 +134,7 @@ class Hostile:
                 self.serve(self.requests.pop(0), "serve")
             while self.replies:
                 node, parts = self.replies.pop(0)
-                self.s.core.receive(node, parts, self.s.now)
+                self.s.core.receive(node, [parts], self.s.now)
             self.pump()
         for sent in self.uncommitted + [r for r in self.requests if r.node == self.leader]:
             if isinstance(sent.request, WriteRequest):

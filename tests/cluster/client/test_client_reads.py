@@ -70,10 +70,10 @@ def test_malformed_and_unexpected_frames_are_counted_and_dropped():
     s = opened()
     s.put()
     sent = s.poll_one()
-    s.core.receive(sent.node, [b"\xc1"], s.now)
-    s.core.receive(sent.node, [], s.now)
+    s.core.receive(sent.node, [[b"\xc1"]], s.now)
+    s.core.receive(sent.node, [[]], s.now)
     parts = encode_write_reply(s.origin(sent, 1, 1), Outcomes([Outcome(0, 1)]))
-    s.core.receive(NodeId(3), parts, s.now)
+    s.core.receive(NodeId(3), [parts], s.now)
     assert (s.core.malformed, s.core.unexpected) == (2, 1)
     assert s.done() == []
     assert len(s.ok(sent)) == 1

@@ -6,6 +6,7 @@ import pytest
 
 from cluster.client import in_loop
 from cluster.client.connections import Endpoints
+from cluster.client.request import Call
 from cluster.client.types import DefiniteError, IndefiniteError
 from node.kv import commands
 from node.wire.client import Status
@@ -22,7 +23,7 @@ from tests.cluster.client_script import CLUSTER, SECOND, script
 )
 def test_a_write_for_one_leader_is_not_sent_to_the_next(status, kind):
     s = script()
-    s.core.submit_write(commands.put(b"k", b""), s.now, s.now + 9 * SECOND, 2)
+    s.core.submit_writes([Call(commands.put(b"k", b""), s.now + 9 * SECOND, 2)], s.now)
     s.ok(s.poll_one())
     (done,) = s.refuse(sent := s.poll_one(), status, leader=3, term=2)
     assert (sent.node, type(done.error), done.error.status) == (2, kind, status)

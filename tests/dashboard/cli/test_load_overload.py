@@ -4,7 +4,8 @@ from dataclasses import fields, replace
 
 import pytest
 
-from cluster.emulator.load.run import OUTSTANDING_MAX, LoadReport
+from cluster.emulator.load.plan import OUTSTANDING_MAX
+from cluster.emulator.load.run import LoadReport
 from dashboard.cli.testing.load import _print
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from cluster.client.core import ClientCore, group_of
+from cluster.client.request import Call
 from cluster.client.types import (
     LEASE,
     ClientConfig,
@@ -98,7 +99,7 @@ class Caller(ABC):
     def receive(self, source: int, frame: object) -> None:
         """Take a reply frame from a node."""
         assert isinstance(frame, list)
-        self._core.receive(NodeId(source), frame, self._heap.now)
+        self._core.receive(NodeId(source), [frame], self._heap.now)
         self._drive()
 
     def node_lost(self, node: NodeId) -> None:
@@ -114,7 +115,8 @@ class Caller(ABC):
 
     def _write(self, op: Op, operation: Operation, patience: int) -> None:
         self._begin(op)
-        self._open[self._core.submit_write(operation, op.invoked, op.invoked + patience)] = op
+        (ticket,) = self._core.submit_writes([Call(operation, op.invoked + patience)], op.invoked)
+        self._open[ticket] = op
         self._drive()
 
     def _read(self, op: Op, mode: ReadMode, patience: int, node: NodeId | None = None) -> None:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from cluster.client.core import ClientCore
 from cluster.client.dlog.map import Map, Subject
+from cluster.client.request import Call
 from cluster.client.types import ClientConfig, Ticket
 from cluster.testing.sim.world.dlog import LogUsers, LogWorld
 from cluster.testing.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
@@ -40,7 +41,7 @@ class MapClient:
     def receive(self, node: int, frame: object) -> None:
         """Take a reply."""
         assert isinstance(frame, list)
-        self._core.receive(NodeId(node), frame, self._heap.now)
+        self._core.receive(NodeId(node), [frame], self._heap.now)
         self._drive()
 
     def node_lost(self, node: int) -> None:
@@ -54,7 +55,8 @@ class MapClient:
             self._known = present
             self._core.set_nodes(present)
         if isinstance(subject, Operation):
-            self._waiting[self._core.submit_write(subject, now, now + _TIMEOUT_NS)] = future
+            (ticket,) = self._core.submit_writes([Call(subject, now + _TIMEOUT_NS)], now)
+            self._waiting[ticket] = future
         else:
             self._waiting[self._core.submit_read(subject, now, now + _TIMEOUT_NS)] = future
         self._heap.after(0, self._drive)

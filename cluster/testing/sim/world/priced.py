@@ -159,7 +159,7 @@ class PricedWorld(World):
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if target == _CLIENT:
             assert isinstance(frame, list)
-            self._client.receive(NodeId(source), frame, self.heap.now)
+            self._client.receive(NodeId(source), [frame], self.heap.now)
             self._load()
         else:
             super()._deliver(source, target, frame)

@@ -1,8 +1,7 @@
 """Poisson arrivals, independent writers and regions, without a cluster."""
 
 import math
-from concurrent.futures import Future
-from itertools import pairwise
+from itertools import batched, pairwise
 from statistics import fmean
 from types import SimpleNamespace
 
@@ -13,7 +12,8 @@ from cluster.emulator.knobs.load import check_load_regions, load_regions
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.load.arrivals import QUEUE_MAX, PoissonArrivals
 from cluster.emulator.load.audit import key_of
-from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import synthetic
 from cluster.emulator.load.writers import CONNECTIONS_MAX, REQUESTS_MAX, Placement, Writers
 from cluster.emulator.status.device_watch import reaches_rate
@@ -62,28 +62,32 @@ class Connection:
     def __init__(self, region, config):
         self.region, self.config, self.puts = region, config, []
 
-    def put_nowait(self, *_):
-        self.puts.append(Future())
-        return self.puts[-1]
+
+@pytest.fixture
+def connections_for(monkeypatch):
+    def run(puts, placement, *, answers=False):
+        def put_each(connection, puts, _timeout_s, listener):
+            connection.puts += puts
+            if answers:
+                listener([(tag, None) for _, _, tag in puts])
+
+        monkeypatch.setattr("cluster.emulator.load.writers.put_each", put_each)
+        opened = []
+        writers = Writers(lambda *args: opened.append(Connection(*args)) or opened[-1], placement)
+        for numbers in batched(range(puts), 50, strict=False):
+            writers.put_each([(key_of(n), b"", n) for n in numbers], 1, lambda _: None)
+        return opened
+
+    return run
 
 
-def connections_for(puts, placement, *, answers=False):
-    opened = []
-    writers = Writers(lambda *args: opened.append(Connection(*args)) or opened[-1], placement)
-    for number in range(puts):
-        future = writers.put_nowait(key_of(number), b"", 1)
-        if answers:
-            future.set_result(None)
-    return opened
-
-
-def test_connections_open_only_while_the_others_are_full():
+def test_connections_open_only_while_the_others_are_full(connections_for):
     assert [len(x.puts) for x in connections_for(300, Placement())] == [128, 128, 44]
     assert len(connections_for(300, Placement(), answers=True)) == 1
     assert len(connections_for(20 * REQUESTS_MAX, Placement())) == CONNECTIONS_MAX
 
 
-def test_regions_get_equal_shares_and_batching_needs_one_connection_in_each():
+def test_regions_get_equal_shares_and_batching_needs_one_connection_in_each(connections_for):
     opened = connections_for(600, Placement(("us", "eu"), client_batching=True))
     assert [(x.region, len(x.puts)) for x in opened] == [("us", 300), ("eu", 300)]
     assert all(x.config.request_operations > 1 for x in opened)

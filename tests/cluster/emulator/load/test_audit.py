@@ -11,6 +11,7 @@ from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.emulator.load import guard, run
 from cluster.emulator.load.audit import AuditedKeys, key_of
 from cluster.emulator.load.live import Shape
+from cluster.emulator.load.plan import LoadPlan
 from cluster.emulator.load.workload import synthetic
 from cluster.emulator.status.knobs import Knobs
 from node.kv.model import KeyValue
@@ -92,6 +93,6 @@ def test_a_rate_that_is_a_ceiling_does_not_make_up_for_a_stall(monkeypatch):
         future.set_result(Outcome(0, len(sent)))
         return future
 
-    plan = run.LoadPlan(synthetic(1, 8), rate=100, is_ceiling=True)
+    plan = LoadPlan(synthetic(1, 8), rate=100, is_ceiling=True)
     load = run.Load(SimpleNamespace(put_nowait=put_nowait), plan)
     assert 1 < load.run(lambda _: load.stop()).acked < 10  # an open loop would send 1,001

@@ -9,6 +9,7 @@ import pytest
 from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.emulator.load import window
 from cluster.emulator.load.live import LiveLoad
+from cluster.emulator.load.puts import sink_of
 from cluster.emulator.status.knobs import Knobs
 from node.kv.outcomes import Outcome
 from tests.support.waiting import until
@@ -67,22 +68,26 @@ def test_the_thread_of_a_closed_load_ends(is_on):
 def test_the_window_keeps_the_order_and_grows_with_the_answers(monkeypatch):
     now = [0.0]
     monkeypatch.setattr(window, "time", type("Clock", (), {"monotonic": lambda: now[0]}))
-    limited = window.SendWindow(store := Store(), 2)
-    puts = [limited.put_nowait(b"k", bytes([number]), 1) for number in range(50)]
+    limited = window.SendWindow(sink_of(store := Store()), 2)
+    answers = []
+    for number in range(50):
+        limited.put_each([(b"k", bytes([number]), number)], 1, answers.extend)
     assert [store.answer()[0] for _ in range(9)] == list(range(9))
     assert store.puts.qsize() == 2
     now[0] = window.AHEAD_S
     store.answer()
     assert store.puts.qsize() == 12
-    assert sum(put.done() for put in puts) == 10
+    assert [tag for tag, _ in answers] == list(range(10))
 
 
 def test_after_a_failed_put_the_unsent_ones_fail_definitely():
-    limited = window.SendWindow(store := Store(), 1)
-    _, sent, unsent = (limited.put_nowait(b"k", b"v", 1) for _ in range(3))
+    limited = window.SendWindow(sink_of(store := Store()), 1)
+    answers = {}
+    for tag in ("acked", "sent", "unsent"):
+        limited.put_each([(b"k", b"v", tag)], 1, answers.update)
     store.answer()
     store.puts.get()[1].set_exception(IndefiniteError("no answer"))
-    assert isinstance(sent.exception(0), IndefiniteError)
-    with pytest.raises(DefiniteError, match="no answer"):
-        unsent.result(0)
+    assert isinstance(answers["sent"], IndefiniteError)
+    assert isinstance(answers["unsent"], DefiniteError)
+    assert "no answer" in str(answers["unsent"])
     assert store.puts.empty()

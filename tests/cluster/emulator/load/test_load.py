@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from cluster.client.types import DefiniteError, IndefiniteError
-from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load, LoadReport
 from cluster.emulator.load.workload import Item, Workload, WorkloadError, synthetic
 from tests.cluster.fake_client import FakeClient
 from wal.common.quantities import SECOND

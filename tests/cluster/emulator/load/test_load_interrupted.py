@@ -6,7 +6,8 @@ import signal
 import pytest
 
 from cluster.client.future import ClientFuture
-from cluster.emulator.load.run import Interrupted, Load, LoadPlan
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Interrupted, Load
 from cluster.emulator.load.workload import synthetic
 from node.kv.outcomes import Outcome
 from tests.cluster.fake_client import FakeClient

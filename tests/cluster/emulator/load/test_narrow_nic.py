@@ -8,7 +8,7 @@ import pytest
 from cluster.emulator.built_in.load import load_target
 from cluster.emulator.load.audit import key_of
 from cluster.emulator.load.live import LiveLoad, Shape
-from cluster.emulator.load.run import LatencyHistogram
+from cluster.emulator.load.tally import LatencyHistogram
 from tests.support.dlog import launched
 
 

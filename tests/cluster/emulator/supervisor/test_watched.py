@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import synthetic
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from msgspec import structs
 
-from cluster.client.pipeline import Pipeline
+from cluster.client.results import Results
 from cluster.client.types import DefiniteError, GetResult
 from cluster.testing.check import judge as judges_of_models
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed
@@ -143,12 +143,12 @@ def test_an_operation_that_is_applied_twice_is_found_by_the_judge_of_sessions() 
 
 @pytest.mark.long(10, core=True)
 def test_a_client_that_calls_what_is_in_doubt_refused_is_found_by_the_judge_of_sessions() -> None:
-    complete = Pipeline._complete
+    fail = Results.fail
 
-    def definite(self: Pipeline, waiting, result, error=None) -> None:
-        complete(self, waiting, result, error and DefiniteError(str(error)))
+    def definite(self: Results, waiting, error) -> None:
+        fail(self, waiting, DefiniteError(str(error)))
 
-    with patch.object(Pipeline, "_complete", definite):
+    with patch.object(Results, "fail", definite):
         failure = first_failure(range(1, SEEDS_MAX))
     assert failure.kind == "exactly-once"
     assert "refused and applied: session " in failure.text

@@ -5,6 +5,7 @@ from statistics import mean
 
 import pytest
 
+from cluster.client.request import Call
 from cluster.client.types import LINEARIZABLE
 from cluster.testing.sim.campaigns import campaign
 from cluster.testing.sim.checks.oracle import Op
@@ -37,9 +38,9 @@ class Writer(Caller):
     def put(self):
         key = b"%d" % (len(self.history) % 50)
         self._begin(op := Op(self.number, "put", 0, key, {}))
-        self._open[self._core.submit_write(put(key, bytes(self.size)), op.invoked, 99 * SECOND)] = (
-            op
-        )
+        call = Call(put(key, bytes(self.size)), 99 * SECOND)
+        (ticket,) = self._core.submit_writes([call], op.invoked)
+        self._open[ticket] = op
         self._heap.after(0, self._drive)
 
     def get(self):

@@ -16,7 +16,8 @@ from typing import Final
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError
-from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.plan import LoadPlan
+from cluster.emulator.load.run import Load
 from cluster.emulator.load.workload import Item, Workload
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.testing.load.demo import PUT_TIMEOUT_S, Acknowledged
@@ -102,7 +103,7 @@ class Waves:
             Load(self._client, plan, self).run()
 
     def submitted(self, key: bytes, value: bytes | None) -> bytes:
-        """See `cluster.emulator.load.run.Observer`."""
+        """See `cluster.emulator.load.submitter.Observer`."""
         self._acknowledged.overwrites_sent[key] += 1
         return key
 
