@@ -42,6 +42,7 @@ _PUT: Final = int(Opcode.PUT)
 
 
 def _pick[T](items: Sequence[T], places: Sequence[int]) -> Sequence[T]:
+    """Return the items at `places`. A range, which is the usual case, takes only a slice."""
     if isinstance(places, range):
         return items[places.start : places.stop]
     return [items[place] for place in places]
@@ -74,15 +75,15 @@ class KeyList(Listed):
 
     def __init__(self, keys: Iterable[bytes]) -> None:
         self._keys = list(keys)
-        if not {bytes}.issuperset(map(type, self._keys)):
+        if set(map(type, self._keys)) != {bytes}:  # much faster than checking each key
             check_bytes(*self._keys)
         super().__init__([QUERY_BYTES] * len(self._keys))
         lengths = set(map(len, self._keys))
-        if not 0 < min(lengths) <= max(lengths) <= KEY_BYTES_MAX:
+        if min(lengths) == 0 or max(lengths) > KEY_BYTES_MAX:
             raise EncodeError(f"a key must have 1 to {KEY_BYTES_MAX} bytes")
 
     def keys(self, place: int) -> Sequence[bytes]:
-        """See `Listed`."""
+        """Return the keys that the operation at `place` uses."""
         return (self._keys[place],)
 
     def queries(self, places: Sequence[int]) -> list[list[object]]:
@@ -111,29 +112,30 @@ class PutList(Writes):
 
     def __init__(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
         pairs = list(pairs)
-        if not {2}.issuperset(map(len, pairs)):
+        if set(map(len, pairs)) - {2}:
             raise TypeError("put_many takes pairs: (key, value)")
         self._keys = list(map(itemgetter(0), pairs))
         self._values = list(map(itemgetter(1), pairs))
         super().__init__(put_sizes(self._keys, self._values))
 
     def all_keys(self) -> Sequence[bytes]:
-        """See `Writes`."""
+        """Return the key of each put."""
         return self._keys
 
     def keys(self, place: int) -> Sequence[bytes]:
-        """See `Listed`."""
+        """Return the keys that the operation at `place` uses."""
         return (self._keys[place],)
 
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
-        """See `Writes`."""
+        """Yield the header and the body of each entry at `places`. `stamp` is (session, first seq, acked_below)."""
         session, first_seq, acked_below = stamp
-        keys, values = _pick(self._keys, places), _pick(self._values, places)
-        heads = [
+        keys = _pick(self._keys, places)
+        values = _pick(self._values, places)
+        headers = [
             pack_header(_PUT, 0, key_len, 0, session, seq, acked_below)
             for key_len, seq in zip(map(len, keys), count(first_seq), strict=False)
         ]
-        return chain.from_iterable(zip(heads, keys, values, strict=True))
+        return chain.from_iterable(zip(headers, keys, values, strict=True))
 
 
 class OperationList(Writes):
@@ -147,11 +149,11 @@ class OperationList(Writes):
         super().__init__([operation.size for operation in self._operations])
 
     def keys(self, place: int) -> Sequence[bytes]:
-        """See `Listed`."""
+        """Return the keys that the operation at `place` uses."""
         return self._operations[place].keys
 
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
-        """See `Writes`."""
+        """Yield the header and the body of each entry at `places`. `stamp` is (session, first seq, acked_below)."""
         session, first_seq, acked_below = stamp
         for seq, operation in enumerate(_pick(self._operations, places), first_seq):
             yield entry_header(operation, session, seq, acked_below)
@@ -165,7 +167,7 @@ class GetResults(Collection[GetResult]):
 
     def __init__(self, fields: Sequence[list[object]]) -> None:
         """Take checked results of a READ reply. Raises ValueError if one does not answer a get."""
-        if not {2}.issuperset(map(len, fields)):
+        if set(map(len, fields)) - {2}:  # the answer to a get has two fields
             raise ValueError("the answer is for a different kind of query")
         self._fields: Sequence[Any] = fields
 
@@ -259,6 +261,7 @@ class Bulk:
         return self._ended(len(places))
 
     def _ended(self, count: int) -> Completion | None:
+        """Count operations as ended. Return the bulk's completion if they were the last."""
         self._left -= count
         assert self._left >= 0, "an operation ends once"
         if self._left:
@@ -298,7 +301,7 @@ class BulkPart:
         return self.bulk.listed.queries(self.places)
 
     def fitting(self, operations: int, room: int) -> int:
-        """Return how many of its first operations fit into a request with this much room."""
+        """Return how many of the first operations fit into a request with room for `operations` and `room` bytes."""
         if self.count <= operations and self.size <= room:
             return self.count
         sums = accumulate(self.sizes[:operations])

@@ -31,7 +31,7 @@ from wal.common.system import clock
 TIMEOUT_S: Final = 1.0
 """After this time a client gives up, and asks another member next."""
 KEPT_S: Final = 1.0
-"""How long a connection is used. Some faults only strike a new one."""
+"""How long a connection is used. Some faults only hit a new one."""
 _OPERATIONS_MAX: Final = 128
 """etcd's default limit for the comparisons of a transaction, and for its writes."""
 _BALLAST: Final = b"raftdeck-ballast/"
@@ -66,11 +66,13 @@ class Connections:
         return answer
 
     def _take(self, address: str, timeout_s: float) -> tuple[float, http.client.HTTPConnection]:
+        """Return an open connection, and until when it may be kept. Reuse an idle one if possible."""
         idle = self._idle.setdefault(address, [])
-        with contextlib.suppress(IndexError):
+        with contextlib.suppress(IndexError):  # none is left; another thread may take the last one
             while True:
                 until_s, link = idle.pop()
-                if clock.monotonic() < until_s and not readable([link.sock], 0):  # not closed
+                # An idle socket is readable only if the server has closed it.
+                if clock.monotonic() < until_s and not readable([link.sock], 0):
                     link.sock.settimeout(timeout_s)
                     return until_s, link
                 link.close()
@@ -82,7 +84,8 @@ class Connections:
         """Close the idle connections."""
         for idle in self._idle.values():
             while idle:
-                idle.pop()[1].close()
+                _, link = idle.pop()
+                link.close()
 
 
 @dataclass(slots=True)
@@ -159,12 +162,13 @@ class Gateway:
     def range(self, query: Range) -> RangeResult:
         """Read several keys."""
         answer = self.ask("kv/range", key=query.start, range_end=query.end)
-        items = tuple(item_of(x, KeyValue) for x in answer.get("kvs", ()))
+        items = tuple(item_of(fields, KeyValue) for fields in answer.get("kvs", ()))
         return RangeResult((int(answer["header"]["revision"]),), items, more=False)
 
     def batch(self, operations: Sequence[Operation]) -> Outcome:
         """Compare and set several keys in one transaction."""
-        compares, puts = [], []
+        compares = []
+        puts = []
         for operation in operations:
             if operation.opcode != Opcode.CAS:
                 raise DefiniteError("this client's transactions can only compare and set")
@@ -179,6 +183,7 @@ class Gateway:
     def transact(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
         """Send a transaction whose parts are encoded already."""
         with self._padding() as padding:
+            # The real comparisons replace some of the padding, to stay within etcd's limit.
             return self._commit([*padding[len(compares) :], *compares], steps)
 
     @contextlib.contextmanager
@@ -187,10 +192,11 @@ class Gateway:
 
         etcd also applies a write whose client has given up. Without the pauses, its backlog would grow without end.
         """
-        began_s, percent, shared = clock.monotonic(), self.expensive_percent, self._expense
-        if not (
-            percent and began_s >= shared.cheap_until_s and shared.lock.acquire(blocking=False)
-        ):
+        began_s = clock.monotonic()
+        percent = self.expensive_percent
+        shared = self._expense
+        is_due = percent and began_s >= shared.cheap_until_s
+        if not is_due or not shared.lock.acquire(blocking=False):  # one expensive write at a time
             yield []
             return
         try:
@@ -200,6 +206,7 @@ class Gateway:
             shared.lock.release()
 
     def _slow_comparisons(self) -> list[object]:
+        """Return true comparisons that each read all ballast keys. Write those keys on first use."""
         if not self._expense.has_ballast:
             puts = [
                 {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)
@@ -211,11 +218,11 @@ class Gateway:
                 raise DefiniteError(f"not sent, because the ballast is missing: {error}") from None
             self._expense.has_ballast = True
         span = encoded(key=_BALLAST, range_end=prefix_end(_BALLAST))
-        return [
-            {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}
-        ] * _OPERATIONS_MAX
+        always_true = {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}
+        return [always_true] * _OPERATIONS_MAX
 
     def _commit(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
+        """Send a transaction. Its outcome is BATCH_ABORTED if a comparison was false."""
         answer = self.send("kv/txn", {"compare": compares, "success": steps})
         code = OutcomeCode.OK if answer.get("succeeded") else OutcomeCode.BATCH_ABORTED
         return Outcome(code, int(answer["header"]["revision"]))
@@ -228,5 +235,5 @@ def encoded(**fields: bytes) -> dict[str, str]:
 
 def item_of[T: KeyValue](fields: Mapping[str, Any], kind: type[T]) -> T:
     """Decode a key of an answer. The gateway leaves out fields that are empty or 0."""
-    numbers = (int(fields.get(x, 0)) for x in ("create_revision", "mod_revision", "version"))
+    numbers = (int(fields.get(name, 0)) for name in ("create_revision", "mod_revision", "version"))
     return kind(b64decode(fields["key"]), b64decode(fields.get("value", "")), *numbers)

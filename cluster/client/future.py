@@ -82,11 +82,12 @@ class ClientFuture[T](Call):
             self._run_callbacks()
 
     def disown(self, error: ClientError) -> None:
-        """See `Call`. The callbacks belong to the parent process and do not run here."""
+        """Fail the operation in a forked child. The callbacks belong to the parent process and do not run here."""
         if self._completion is None:
             self._completion = Completion(Ticket(0), None, error)
 
     def _run_callbacks(self) -> None:
+        """Run each waiting callback once, and log its errors. Two threads may do this at the same time."""
         callbacks = self._callbacks
         while callbacks:
             try:
@@ -104,14 +105,12 @@ class ClientFuture[T](Call):
                 log.exception("a callback of a client future failed")
 
     def _wait(self, timeout: float | None) -> Completion:
+        """Block until the operation has ended, and return its completion. Raises TimeoutError after `timeout`."""
         if self._completion is None:
-            if is_finalizing():
-                error = (
-                    IndefiniteError
-                    if isinstance(self.subject, Operation | Writes)
-                    else DefiniteError
-                )
-                return Completion(Ticket(0), None, error(EXITING))
+            if is_finalizing():  # Python exits, so the client's thread will never complete it
+                is_write = isinstance(self.subject, Operation | Writes)
+                error = IndefiniteError(EXITING) if is_write else DefiniteError(EXITING)
+                return Completion(Ticket(0), None, error)
             if on_client_thread():
                 raise WaitInCallbackError(
                     "a callback must not wait for an operation (the operation continues): start it with"

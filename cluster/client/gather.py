@@ -41,15 +41,21 @@ class Gather:
         return Completion(self._ticket, self._merge())
 
     def _merge(self) -> RangeResult:
-        """Merge the items, up to the first key after which a group has items that it did not send."""
+        """Merge the items of all groups in key order, up to the query's limit.
+
+        A group with `more` has unsent items after its last key. The result ends at the lowest such key, because
+        it would have gaps beyond.
+        """
         parts = [self._parts[group] for group in sorted(self._parts)]
-        items: list[KeyValue] = sorted((i for part in parts for i in part.items), key=_by_key)
-        cuts = [part.items[-1].key for part in parts if part.more and part.items]
+        items: list[KeyValue] = sorted((item for part in parts for item in part.items), key=_by_key)
+        last_keys = [part.items[-1].key for part in parts if part.more and part.items]
         more = any(part.more for part in parts)
-        if cuts:
-            items = [item for item in items if item.key <= min(cuts)]
+        if last_keys:
+            complete_until = min(last_keys)
+            items = [item for item in items if item.key <= complete_until]
         limit = self._query.limit
         if limit and len(items) > limit:
-            items, more = items[:limit], True
+            items = items[:limit]
+            more = True
         revisions = tuple(part.revisions[0] for part in parts)
         return RangeResult(revisions, tuple(items), more)

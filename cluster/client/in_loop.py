@@ -25,12 +25,12 @@ from node.raft.types import NodeId
 from node.wire.client import ReplyOrigin
 from wal.common.system.clock import monotonic_ns
 
-CROWD: Final = 4
-"""With so many open calls, further ones are gathered."""
+OVERLAP_MIN: Final = 4
+"""With this many open calls, the client gathers further ones."""
 PAUSE_S: Final = 0.001
 """Gathering ends when the loop was idle for this time, which is its shortest timer."""
 PAUSE_S_PER_CALL: Final = 0.000_04
-"""A large crowd is worth a longer pause. This is a tenth of what gRPC needs for a call."""
+"""A large batch is worth a longer pause. This is a tenth of what gRPC needs for a call."""
 GATHER_S_MAX: Final = 0.05
 
 
@@ -40,9 +40,10 @@ class _LoopEngine(Engine):
     _pins_writes = True
 
     def _start(self) -> None:
+        """Let the running loop watch the sockets, in place of a thread."""
         self._is_gathering = False
-        self._crowd = 0
-        """How many calls were gathered lately."""
+        self._recent_batch = 0
+        """The size of the largest recent batch. It shrinks by an eighth with each smaller batch."""
         self._loop = asyncio.get_running_loop()
         self._soon: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -51,27 +52,38 @@ class _LoopEngine(Engine):
         self._wake()
 
     def submit(self, calls: Sequence[Call]) -> None:
-        """See `Engine`."""
+        """Queue calls, and begin to gather further ones if many calls overlap."""
         super().submit(calls)
-        if not self._is_gathering and max(self._crowd, len(self._calls)) >= CROWD:
-            self._is_gathering, now = True, self._loop.time()
-            self._gather(0, now, now + GATHER_S_MAX)
+        many_overlap = max(self._recent_batch, len(self._calls)) >= OVERLAP_MIN
+        if many_overlap and not self._is_gathering:
+            self._is_gathering = True
+            now_s = self._loop.time()
+            self._gather(0, now_s, now_s + GATHER_S_MAX)
 
-    def _gather(self, before: int, due: float, until: float) -> None:
-        gathered, now = len(self._inbox), self._loop.time()
-        was_busy = gathered > before or now > due + 2 * PAUSE_S
-        if was_busy and now < until:
-            due = min(until, now + max(PAUSE_S, PAUSE_S_PER_CALL * max(gathered, self._crowd)))
-            self._loop.call_at(due, self._gather, gathered, due, until)
+    def _gather(self, gathered_before: int, due_s: float, until_s: float) -> None:
+        """Wait for more calls while they keep coming, at most until `until_s`. Then send them all.
+
+        This check was due at `due_s`. If it runs late, the loop was busy, probably with calls that are yet to come.
+        """
+        gathered = len(self._inbox)
+        now_s = self._loop.time()
+        was_busy = gathered > gathered_before or now_s > due_s + 2 * PAUSE_S
+        if was_busy and now_s < until_s:
+            pause_s = max(PAUSE_S, PAUSE_S_PER_CALL * max(gathered, self._recent_batch))
+            next_due_s = min(until_s, now_s + pause_s)
+            self._loop.call_at(next_due_s, self._gather, gathered, next_due_s, until_s)
         else:
-            self._is_gathering, self._crowd = False, max(gathered, self._crowd * 7 // 8)
+            self._is_gathering = False
+            self._recent_batch = max(gathered, self._recent_batch * 7 // 8)
             self._step()
 
     def _admit(self, now: int) -> None:
+        """Leave the calls in the inbox while the client gathers them."""
         if not self._is_gathering:
             super()._admit(now)
 
     def _wake(self) -> None:
+        """Schedule a turn, unless the end of the gathering will run one."""
         if not self._is_gathering:
             self._step_soon()
 
@@ -93,6 +105,7 @@ class _LoopEngine(Engine):
         super()._close()
 
     def _step(self) -> None:
+        """Run one turn without waiting, and schedule the next one."""
         if self._soon is not None:
             self._soon.cancel()
             self._soon = None
@@ -108,18 +121,22 @@ class _LoopEngine(Engine):
             self._step_soon()
         due = self._core.next_deadline()
         if due is not None and (self._timer is None or due < self._timer_at):
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer_at = due
-            self._timer = self._loop.call_later((due - monotonic_ns()) / 1e9, self._ring)
+            self._set_timer(due)  # a timer that is too early stays: it only costs an idle turn
 
-    def _ring(self) -> None:
+    def _set_timer(self, due: int) -> None:
+        """Replace the timer with one that runs a turn at `due` (ns)."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_at = due
+        self._timer = self._loop.call_later((due - monotonic_ns()) / 1e9, self._on_timer)
+
+    def _on_timer(self) -> None:
         self._timer = None
         self._step()
 
 
 class InLoopClient(AsyncClient):
-    """See the module text."""
+    """An `AsyncClient` whose sockets the event loop drives itself, without a thread."""
 
     def last_origin(self, node: NodeId) -> ReplyOrigin | None:
         """Return the leader and the term in the last reply of a node."""

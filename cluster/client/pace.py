@@ -27,6 +27,8 @@ _BYTE_NS: Final = 10
 _INTERVAL_NS_MIN: Final = 2 * MS
 _PART_BYTES_MIN: Final = 4 << 10
 """A request's Append has about 200 bytes of headers, which is 5 % of this."""
+_SMOOTHING: Final = 4
+"""A new time moves an average by a quarter of the difference."""
 _SIZE_FACTOR: Final = 3
 """Size explains an answer that is so much slower than the fastest. Waiting for another sync only doubles the time."""
 
@@ -38,7 +40,9 @@ class Pace:
 
     def __init__(self) -> None:
         self.probe: Flight | None = None
+        """The last probe, until it is answered."""
         self.is_probed = False
+        """Whether a probe has measured `_fastest_ns` since the answers became slow."""
         self._fastest_ns = NEVER
         self.service_ns = 0
         """The average time for which an answer is the next one due, with the usual window."""
@@ -46,35 +50,46 @@ class Pace:
         """From a request to its answer. It falls at once and rises slowly, so that one stall counts little."""
 
     def learn(self, flight: Flight, service_ns: int, latency_ns: int) -> None:
-        """Take the times of one answer."""
+        """Update the averages with the times of one answer. The answer to a probe only resets the fastest time."""
         if flight is self.probe:
-            self.probe, self.is_probed, self._fastest_ns = None, True, latency_ns
+            self.probe = None
+            self.is_probed = True
+            self._fastest_ns = latency_ns
             return
         self._fastest_ns = min(self._fastest_ns, latency_ns)
-        usual, known = self.service_ns, self.latency_ns
-        self.service_ns = usual + (service_ns - usual) // 4 if usual else service_ns
-        self.latency_ns = (
-            known + (latency_ns - known) // 4 if 0 < known < latency_ns else latency_ns
-        )
+        if self.service_ns:
+            self.service_ns += (service_ns - self.service_ns) // _SMOOTHING
+        else:
+            self.service_ns = service_ns
+        if 0 < self.latency_ns < latency_ns:
+            self.latency_ns += (latency_ns - self.latency_ns) // _SMOOTHING
+        else:
+            self.latency_ns = latency_ns
 
     def part_bytes(self, shared: Shared[Any]) -> int:
-        """Return the size of the requests into which writes are divided now; 0 if they are not."""
-        usual_ns = max(self._fastest_ns, _work_ns(shared))
-        if self.latency_ns < _SIZE_FACTOR * usual_ns or shared.pending_bytes < 2 * _PART_BYTES_MIN:
-            self.is_probed = False
-            return 0
-        return max(_PART_BYTES_MIN, shared.pending_bytes // REQUESTS_IN_FLIGHT)
+        """Return the size of the requests into which the pipeline should divide its writes; 0: it should not."""
+        usual_ns = max(self._fastest_ns, _processor_ns(shared))
+        is_slow = self.latency_ns >= _SIZE_FACTOR * usual_ns
+        fills_two_parts = shared.pending_bytes >= 2 * _PART_BYTES_MIN
+        if is_slow and fills_two_parts:
+            return max(_PART_BYTES_MIN, shared.pending_bytes // REQUESTS_IN_FLIGHT)
+        self.is_probed = False  # the next slow period needs a new probe
+        return 0
 
     def further_at(self, shared: Shared[Any], flights: dict[Flight, None]) -> int:
-        """Return when another request may join these, which fill the usual window."""
-        config, most = shared.config, REQUESTS_IN_FLIGHT_MAX
-        if self.latency_ns < _work_ns(shared) or type(config.requests_in_flight) is not UsualWindow:
+        """Return when another request may leave although `flights` fill the usual window; NEVER if none may."""
+        config = shared.config
+        is_hard_limit = type(config.requests_in_flight) is not UsualWindow
+        if is_hard_limit or self.latency_ns < _processor_ns(shared):
             return NEVER
-        size = sum(len(x.body) for x in flights if type(x) is WriteFlight)
-        if len(flights) >= most or size >= config.requests_in_flight * config.request_bytes:
+        size = sum(len(flight.body) for flight in flights if type(flight) is WriteFlight)
+        size_max = config.requests_in_flight * config.request_bytes
+        if len(flights) >= REQUESTS_IN_FLIGHT_MAX or size >= size_max:
             return NEVER
-        return next(reversed(flights)).sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // most)
+        newest = next(reversed(flights))
+        return newest.sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // REQUESTS_IN_FLIGHT_MAX)
 
 
-def _work_ns(shared: Shared[Any]) -> int:
+def _processor_ns(shared: Shared[Any]) -> int:
+    """Return the longest answer time that the processors' work on the pending operations can explain."""
     return _REQUEST_NS + _OPERATION_NS * shared.pending + _BYTE_NS * shared.pending_bytes

@@ -57,7 +57,8 @@ async def changed(
 ) -> bool:
     """Wait until a range may differ from what it was at a revision. Return False after `wait_ms` without news.
 
-    It may also differ if the history no longer tells, or if the cluster was restored. `step_ms`: see `WAIT_MS`.
+    Also return True if the history since then was compacted, or if the cluster was restored. A node parks each
+    query for at most `step_ms` (see `WAIT_MS`).
     """
     query = ReadEvents(key, end, revision + 1, reached=revision)
     while wait_ms > 0:
@@ -65,11 +66,13 @@ async def changed(
             result = (await ask(replace(query, wait_ms=min(wait_ms, step_ms)))).accepted()
         except RefusedError:
             return True
-        if result.events or result.revision < query.reached:
+        was_restored = result.revision < query.reached
+        if result.events or was_restored:
             return True
-        following, skip = result.next_event
-        wait_ms -= step_ms if following > result.revision else 0
-        query = ReadEvents(key, end, following, skip, reached=result.revision)
+        next_revision, skip = result.next_event
+        if next_revision > result.revision:  # the read had caught up, so the node has parked it
+            wait_ms -= step_ms
+        query = ReadEvents(key, end, next_revision, skip, reached=result.revision)
     return False
 
 
@@ -85,15 +88,20 @@ def dialogue(request: Select | Read) -> Dialogue:
 def _select(request: Select) -> Dialogue:
     """Read all pages of a range at the revision of the first one."""
     check_step(request)
-    wanted = request.limit + 1 if request.is_plain and request.limit > 0 else ALL
+    if request.count_only:
+        wanted = 0
+    elif request.is_plain and request.limit > 0:
+        wanted = request.limit + 1  # the extra item tells whether there are more
+    else:
+        wanted = ALL  # the client must sort or filter before it can apply a limit
     keys_only = request.keys_only and request.sort_by != "value"
-    query = ReadPage(
-        request.key, request.end, request.revision, 0 if request.count_only else wanted, keys_only
-    )
-    first = page = yield query
+    query = ReadPage(request.key, request.end, request.revision, wanted, keys_only)
+    first = yield query
     revision = request.revision if request.revision > 0 else first.revision
-    items: list[Item] = list(page.items)
-    count, size = page.count, 0
+    items: list[Item] = list(first.items)
+    count = first.count
+    size = 0
+    page = first
     while page.next_key:
         page = yield replace(
             query,
@@ -118,18 +126,21 @@ def items_of(request: Select, ask: Callable[[Read], StoreResult]) -> Iterator[It
     while True:
         page = ask(query)
         yield from page.items
-        if not (page.next_key and (left := query.wanted - len(page.items))):
+        left = query.wanted - len(page.items)
+        if not page.next_key or not left:
             return
         query = replace(query, key=page.next_key, wanted=left, is_first=False)
 
 
 def _whole_revisions(query: ReadEvents) -> Dialogue:
-    """Read events, but never a part of a revision."""
+    """Read events until at least one revision is complete, and return only the complete revisions."""
     page = yield query
     events = list(page.events)
-    while page.next_event[0] == query.revision <= page.revision:
-        page = yield replace(query, skip=page.next_event[1], wait_ms=0)
+    next_revision, skip = page.next_event
+    # A revision can have more events than a page. Read on while the page ends inside the first revision.
+    while next_revision == query.revision and query.revision <= page.revision:
+        page = yield replace(query, skip=skip, wait_ms=0)
         events += page.events
-    following = page.next_event[0]
-    whole = [event for event in events if event.item.mod_revision < following]
-    return StoreResult(page.revision, events=whole, next_event=(following, 0))
+        next_revision, skip = page.next_event
+    complete = [event for event in events if event.item.mod_revision < next_revision]
+    return StoreResult(page.revision, events=complete, next_event=(next_revision, 0))

@@ -21,13 +21,16 @@ def check_write(subject: object) -> None:
                 _check_key(key)
     elif isinstance(subject, Writes):
         keys = subject.all_keys()
-        if keys and min(keys) < RESERVED_BELOW:
+        if keys and min(keys) < RESERVED_BELOW:  # a fast test that most bulks fail
             for key in filter(is_reserved, keys):
                 _check_key(key)
 
 
 def check_request(request: model.Write) -> None:
-    """Do the same for any branch of a request of etcd's model. The nodes spare these keys in a range delete."""
+    """Raise `DefiniteError` if any branch of a request of etcd's model names a reserved key or lease.
+
+    A range delete passes, because the nodes spare the reserved keys in it.
+    """
     for leaf in model.leaves_of(request):
         if isinstance(leaf, model.Put) or (isinstance(leaf, model.Delete) and not leaf.end):
             _check_key(bytes(leaf.key))

@@ -23,11 +23,11 @@ from node.wire.client import ReplyOrigin
 
 _HINTS_IN_A_ROW: Final = 3
 _AVOIDED_TIMEOUTS: Final = 2
-"""For so many request timeouts a silent node is not asked again. By then, the others have replaced a frozen
-leader.
-"""
-_STRIKES_MAX: Final = 5
+"""The route avoids a silent node for this many request timeouts. By then, the others have replaced a frozen leader."""
+_LATE_COUNT_MAX: Final = 5
 """A near node that stays late is tried again after 2^5 request timeouts, so it delays reads for 3 % of the time."""
+_DOUBLINGS_MAX: Final = 32
+"""Keeps the shift of a backoff small. The configured maximum applies long before."""
 _CONNECT_ATTEMPTS: Final = 4
 """With the default backoff, they take 2 + 4 + 8 + 16 ms."""
 
@@ -67,6 +67,7 @@ class Route:
         continues, it answers the request that it has.
         """
         self._failures = 0
+        """How often the backoff has doubled since the last success."""
         self._misses = 0
         """Attempts of the search since the last success."""
         self.confirmed = pinned != NO_NODE
@@ -84,94 +85,109 @@ class Route:
         return self._leader or self._guess
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` answered as a leader. A late answer from an older term does not change the leader.
+        """Note that `node` has answered as a leader, and reset the backoff.
 
-        But the node that the search has reached is accepted in any term: a restore sets terms back.
+        A late answer from an older term does not change the leader. The exception is the node that a search
+        has just reached: a restore sets terms back, and the route would otherwise never confirm a leader again.
         """
         self._silent.pop(node, None)
-        if origin.term >= self._term or (node == self.target and not self.confirmed):
-            self._silent.clear()  # the search is over: from now on, a hint to one of them is news
+        ends_search = node == self.target and not self.confirmed
+        if origin.term >= self._term or ends_search:
+            self._silent.clear()  # with a leader confirmed, a later hint to a silent node is credible
             self._term = origin.term
             self._leader = self._pinned or node
             self.confirmed = True
             self.resume_at = 0
-        self._failures = self._misses = 0
+        self._failures = 0
+        self._misses = 0
         self.heard_at = now
 
     def busy(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` is the leader, but it is busy."""
+        """Confirm `node` as the leader, but back off because it is busy."""
         failures = self._failures
         self.succeeded(node, origin, now)
-        self._failures = failures
+        self._failures = failures  # `succeeded` has reset the backoff, which must keep growing
         self._back_off(now, f"node {node}: busy")
 
     def refused(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` is not the leader. `origin.leader` is its hint."""
+        """Note that `node` is not the leader. Follow its hint (`origin.leader`) if usable, or else search on."""
         self._silent.pop(node, None)
-        hint = NO_NODE if self._avoids(origin.leader, now) else origin.leader
-        known = origin.term >= self._term
+        hint = origin.leader
+        is_current = origin.term >= self._term
         self._term = max(self._term, origin.term)
-        if known and hint not in (node, NO_NODE) and not self._pinned:
-            if hint not in self._nodes:
-                self._nodes.append(hint)
-            if self._leader == hint:
-                return  # another request in flight already brought this hint
-            self._leader = hint
-            self.confirmed = False
-            if self._failures < _HINTS_IN_A_ROW:
-                self._failures += 1
-                self.resume_at = now
-                self.trouble = f"node {node}: not the leader, redirects to node {hint}"
-                return
-            self._back_off(now, f"node {node}: not the leader, redirects to node {hint}")
-            return
-        names = f"redirects to node {origin.leader}" if origin.leader else "and knows no leader"
-        self.failed(node, now, f"not the leader, {names}")
+        is_usable = hint not in (node, NO_NODE) and not self._avoids(hint, now)
+        if is_current and is_usable and not self._pinned:
+            self._follow_hint(node, hint, now)
+        else:
+            detail = f"redirects to node {hint}" if hint else "and knows no leader"
+            self.failed(node, now, f"not the leader, {detail}")
+
+    def _follow_hint(self, node: NodeId, hint: NodeId, now: int) -> None:
+        """Turn to the leader that `node` has named. Back off only after several hints in a row."""
+        if hint not in self._nodes:
+            self._nodes.append(hint)
+        if self._leader == hint:
+            return  # another request in flight already brought this hint
+        self._leader = hint
+        self.confirmed = False
+        trouble = f"node {node}: not the leader, redirects to node {hint}"
+        if self._failures < _HINTS_IN_A_ROW:
+            self._failures += 1
+            self.resume_at = now
+            self.trouble = trouble
+        else:
+            self._back_off(now, trouble)
 
     def choose_nearest(self, now: int) -> None:
-        """In a cluster with regions, turn to the nearest ready node, if any node may answer."""
+        """Do nothing: distances matter only to a `NearestRoute`."""
 
     def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
-        """In a cluster with regions, take the time of an answer."""
+        """Do nothing: answer times matter only to a `NearestRoute`."""
 
     def not_connected(self, node: NodeId, now: int) -> None:
-        """A request could not be sent to `node`."""
+        """Search on, because a request could not be sent to `node`."""
         self.failed(node, now, "not connected")
 
     def timed_out(self, node: NodeId, now: int, timeout_ns: int = 0) -> None:
-        """`node` did not answer in time. `timeout_ns` is the request timeout on the cluster's hardware."""
-        self._silent[node] = now + _AVOIDED_TIMEOUTS * (
-            timeout_ns or self._config.request_timeout_ns
-        )
+        """Search on, and avoid `node` for a while, because it did not answer in time.
+
+        `timeout_ns` is the request timeout on the cluster's hardware; 0 means the configured one.
+        """
+        timeout_ns = timeout_ns or self._config.request_timeout_ns
+        self._silent[node] = now + _AVOIDED_TIMEOUTS * timeout_ns
         self.failed(node, now, "no answer in time")
 
     def _avoids(self, node: NodeId, now: int) -> bool:
+        """Tell whether a node has timed out so recently that the route does not ask it."""
         return self._silent.get(node, now) > now
 
     def failed(self, node: NodeId, now: int, reason: str) -> None:
-        """`node` could not be reached, did not answer, or is not the leader and gave no hint."""
+        """Back off and turn to the next node: `node` is unreachable, silent, or not the leader and gave no hint."""
         if self.target != node:
             return  # the route already uses another node
         if not self._pinned:
             self._try_next(node, now)
         self._misses += 1
-        failures = 0 if self._misses % self._config.attempts_per_backoff else 1
-        self._back_off(now, f"node {node}: {reason}", failures)
+        doubles_backoff = self._misses % self._config.attempts_per_backoff == 0
+        self._back_off(now, f"node {node}: {reason}", failures=1 if doubles_backoff else 0)
 
     def _order(self) -> list[NodeId]:
         """Return the nodes in the order of a search."""
         return self._nodes
 
     def _try_next(self, node: NodeId, now: int) -> None:
+        """Guess the next node after `node` that is not avoided. If all are avoided, guess the very next one."""
         nodes = self._order()
         place = nodes.index(node) + 1 if node in nodes else 0
         order = nodes[place:] + nodes[:place]
         self._leader = NO_NODE
-        self._guess = next((each for each in order if not self._avoids(each, now)), order[0])
+        candidates = (candidate for candidate in order if not self._avoids(candidate, now))
+        self._guess = next(candidates, order[0])
         self.confirmed = False
 
     def _back_off(self, now: int, trouble: str, failures: int = 1) -> None:
-        wait = self._config.backoff_ns_min << min(self._failures, 32)
+        """Pause all sending. Each of the `failures` doubles the pause after this one."""
+        wait = self._config.backoff_ns_min << min(self._failures, _DOUBLINGS_MAX)
         self.resume_at = now + min(wait, self._config.backoff_ns_max)
         self._failures += failures
         self.trouble = trouble
@@ -180,29 +196,32 @@ class Route:
 class FollowerRoute(Route):
     """Finds a node for reads that any node may answer. It stays with the node that answers."""
 
-    __slots__ = ("_left_in",)
+    __slots__ = ("_left_leader_in_term",)
 
     def __init__(self, nodes: list[NodeId], config: ClientConfig, first: int) -> None:
         super().__init__(nodes, config)
         self._guess = nodes[first % len(nodes)]
-        self._left_in = NO_TERM
+        self._left_leader_in_term = NO_TERM
         """In this term, the route has already turned away from the leader."""
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` answered. If it is the leader, try the next node, but only once in each term.
+        """Note that `node` has answered. If it is the leader, try the next node, to take the reads off the leader.
 
-        So a leader keeps these reads if no follower answers.
+        The route does that only once in each term, so the leader keeps these reads if no follower answers.
         """
         self._silent.pop(node, None)
-        self._failures = self._misses = self.resume_at = 0
+        self._failures = 0
+        self._misses = 0
+        self.resume_at = 0
         self.confirmed = True
         self.heard_at = now
-        if node == origin.leader == self.target and origin.term > self._left_in:
-            self._left_in = origin.term
+        reads_from_leader = node == origin.leader and node == self.target
+        if reads_from_leader and origin.term > self._left_leader_in_term:
+            self._left_leader_in_term = origin.term
             self._try_next(node, now)
 
     def refused(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` has lost its leader or knows none."""
+        """Search on, because `node` has lost its leader or knows none."""
         self._silent.pop(node, None)
         self.failed(node, now, "knows no leader")
 
@@ -215,7 +234,7 @@ class NearestRoute(FollowerRoute):
     by a timeout. Therefore the route stays away twice as long each time.
     """
 
-    __slots__ = ("_known_leader", "_shared", "_strikes", "_unready")
+    __slots__ = ("_known_leader", "_late_counts", "_shared", "_unready")
 
     def __init__(self, shared: Shared[Any]) -> None:
         super().__init__(shared.nodes, shared.config, shared.first)
@@ -223,57 +242,70 @@ class NearestRoute(FollowerRoute):
         self._known_leader = NO_NODE
         self._unready: dict[NodeId, int] = {}
         """Until when `choose_nearest` skips a node."""
-        self._strikes: dict[NodeId, int] = {}
+        self._late_counts: dict[NodeId, int] = {}
         """How often in a row a node was late."""
 
     def choose_nearest(self, now: int) -> None:
-        """See `Route`. A search first runs to its end, so that it also reaches the distant nodes."""
+        """Turn to the nearest ready node, unless a search is running: that must also reach the distant nodes."""
         if not self._misses:
-            ready = (node for node in self._order() if self._unready.get(node, 0) <= now)
+            ready = (node for node in self._order() if self._is_ready(node, now))
             self._guess = next(ready, self._guess)
 
     def _order(self) -> list[NodeId]:
-        if not (trips := self._shared.round_trips):
+        """Return the nodes by distance. Among equally near ones, the leader is last and clients begin at different ones."""
+        round_trips = self._shared.round_trips
+        if not round_trips:
             return self._nodes
+        by_distance: dict[int, list[NodeId]] = {}
+        for node in self._nodes:
+            by_distance.setdefault(round_trips.get(node, FOREVER), []).append(node)
         order: list[NodeId] = []
-        for trip in sorted({trips.get(node, FOREVER) for node in self._nodes}):
-            equal = [node for node in self._nodes if trips.get(node, FOREVER) == trip]
-            first = self._shared.first % len(equal)
-            order += sorted(equal[first:] + equal[:first], key=lambda x: x == self._known_leader)
+        for _, equally_near in sorted(by_distance.items()):
+            first = self._shared.first % len(equally_near)
+            rotated = equally_near[first:] + equally_near[:first]
+            order += sorted(rotated, key=lambda node: node == self._known_leader)
         return order
 
     def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
-        """See `Route`."""
-        if latency_ns > (limit_ns := self._shared.answer_ns_max()):
-            self._leave(node, now, limit_ns)
-        elif self._unready.get(node, 0) <= now:
-            self._strikes.pop(node, None)
+        """Skip a node whose answer was late. Forget the earlier delays of a ready node that was in time."""
+        limit_ns = self._shared.answer_ns_max()
+        if latency_ns > limit_ns:
+            self._skip_late_node(node, now, limit_ns)
+        elif self._is_ready(node, now):
+            self._late_counts.pop(node, None)
 
-    def _leave(self, node: NodeId, now: int, timeout_ns: int) -> None:
-        if self._unready.get(node, 0) <= now:
-            strikes = self._strikes[node] = min(self._strikes.get(node, 0) + 1, _STRIKES_MAX)
-            self._unready[node] = now + (timeout_ns << strikes)
+    def _is_ready(self, node: NodeId, now: int) -> bool:
+        return self._unready.get(node, 0) <= now
+
+    def _skip_late_node(self, node: NodeId, now: int, timeout_ns: int) -> None:
+        """Skip a node twice as long as the last time. Further late answers during that time do not count."""
+        if self._is_ready(node, now):
+            late_count = min(self._late_counts.get(node, 0) + 1, _LATE_COUNT_MAX)
+            self._late_counts[node] = late_count
+            self._unready[node] = now + (timeout_ns << late_count)
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """With regions, `_order` decides whether to turn away from the leader."""
+        """Note that `node` has answered. With regions, stay even with the leader if `_order` puts it first."""
         if self._shared.round_trips:
-            self._known_leader, self._left_in = origin.leader, origin.term
+            self._known_leader = origin.leader
+            self._left_leader_in_term = origin.term  # keeps the base class from turning away
         super().succeeded(node, origin, now)
 
     def timed_out(self, node: NodeId, now: int, timeout_ns: int = 0) -> None:
-        """See `Route`."""
-        self._leave(node, now, timeout_ns)
+        """Count a timeout as a late answer, and search on."""
+        self._skip_late_node(node, now, timeout_ns)
         super().timed_out(node, now, timeout_ns)
 
     def not_connected(self, node: NodeId, now: int) -> None:
-        """A new client waits briefly for its connection to the nearest node."""
-        if self._shared.round_trips and self.heard_at < 0 and self._failures < _CONNECT_ATTEMPTS:
+        """Search on, unless the client is new: its connection to the nearest node may need a moment."""
+        is_new = self.heard_at < 0 and self._failures < _CONNECT_ATTEMPTS
+        if self._shared.round_trips and is_new:
             self._back_off(now, f"node {node}: not connected")
         else:
             super().not_connected(node, now)
 
     def failed(self, node: NodeId, now: int, reason: str) -> None:
-        """See `Route`. A refusal costs little, so the route soon returns to such a node."""
+        """Search on, and skip `node` for one timeout. A refusal costs little, so the route soon asks it again."""
         until = now + self._shared.answer_ns_max()
         self._unready[node] = max(self._unready.get(node, 0), until)
         super().failed(node, now, reason)

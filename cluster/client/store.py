@@ -70,8 +70,8 @@ from node.wire.client import Status
 from wal.common.system.clock import monotonic
 
 
-def _finished[T](work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine of `paging` whose `ask` blocks the thread."""
+def _run_blocking[T](work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine of `paging` without an event loop, and return its result. Its `ask` must block the thread."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -89,8 +89,9 @@ def _check_fields(request: Any, kind: type[ValueError]) -> None:
         ) from None
     for declared in msgspec.structs.fields(request):
         value = getattr(request, declared.name)
-        for step in value if isinstance(request, Txn) and isinstance(value, list | tuple) else ():
-            _check_fields(step, kind)
+        if isinstance(request, Txn) and isinstance(value, list | tuple):
+            for step in value:
+                _check_fields(step, kind)
         try:
             msgspec.msgpack.decode(pack(value), type=declared.type)
         except (TypeError, OverflowError, msgspec.ValidationError) as error:
@@ -99,7 +100,7 @@ def _check_fields(request: Any, kind: type[ValueError]) -> None:
 
 
 class _FalseResult(StoreResult, frozen=True):
-    """Differs from its base only in its truth.
+    """A `StoreResult` that is false in a condition, and otherwise equal to the same result of its base class.
 
     The fields cannot decide that: a failed transaction without steps has the same ones as a put.
     """
@@ -120,12 +121,13 @@ class _FalseResult(StoreResult, frozen=True):
         return repr(StoreResult(*astuple(self)))
 
 
-def _with_truth(request: Write | Read, result: StoreResult) -> StoreResult:
+def _false_if_failed(request: Write | Read, result: StoreResult) -> StoreResult:
     """Make a result false if its condition failed, and likewise those of its steps."""
     match request:
         case Txn():
             steps = request.then if result.succeeded else request.otherwise
-            if results := list(map(_with_truth, steps, result.results, strict=False)):
+            results = list(map(_false_if_failed, steps, result.results, strict=False))
+            if results:
                 result = replace(result, results=results)
             holds = result.succeeded
         case Access():
@@ -178,26 +180,29 @@ class Store:
     def do(self, request: Write | Read) -> StoreResult:
         """Send a request. A retry never applies it twice. Raises ValueError if a field has a wrong type."""
         try:
-            return _with_truth(request, self._do(request))
+            return _false_if_failed(request, self._do(request))
         except RefusedError:
             raise
         except (TypeError, ValueError, AttributeError, OverflowError, DefiniteError) as error:
+            # A field of a wrong type may be the cause. If so, raise an error that names the field.
             if not isinstance(error, DefiniteError) or error.status is Status.BAD_REQUEST:
                 kind = ValueError if isinstance(error, ValueError) else ArgumentError
                 _check_fields(request, kind)
             raise
 
     def _do(self, request: Write | Read) -> StoreResult:
+        """Send a write as one operation, or a read as one query for each of its pages."""
         if self.scope is Scope.INTERNAL and isinstance(request, Grant) and not request.lease:
-            request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
+            request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))  # a reserved id
         if not isinstance(request, Select | Read):
             operation = commands.request(request, scope=self.scope)
             if self.scope is Scope.NATIVE and not getattr(self.client, "allows_reserved", False):
                 reserved.check_request(request)
             return result_of(self.client.submit(operation, self.timeout).result())
-        return _finished(read_all(request, self._ask))
+        return _run_blocking(read_all(request, self._ask))
 
     async def _ask(self, query: Read) -> StoreResult:
+        """Send one query and block until its answer. This is a coroutine only because `paging` expects one."""
         answer = self.client.submit(ModelQuery(pack(query)), self.timeout, self.node, self.mode)
         return unpack_result(answer.result())
 
@@ -213,28 +218,31 @@ class Store:
         check_part("key", key, bytes | bytearray | memoryview, "bytes")
         check_part("end", end, bytes | bytearray | memoryview, "bytes")
         check_number("revision", revision)
-        now = self.do(ReadSummary())
-        is_linearizable = self.mode in (LINEARIZABLE, FOLLOWER) or (self.mode, self.node) == (
-            None,
-            None,
-        )
-        if 0 < revision < now.oldest:
-            raise RefusedError(Why.COMPACTED, now.oldest)
+        summary = self.do(ReadSummary())
+        if 0 < revision < summary.oldest:
+            raise RefusedError(Why.COMPACTED, summary.oldest)
+        first_revision = revision if revision > 0 else summary.revision + 1
+        return self._follow(key, end, first_revision, summary.revision)
 
-        def follow(revision: int, reader: int) -> Iterator[StoreResult]:
-            result, wait_ms = now, 0
-            while True:
-                reached = result.revision if is_linearizable else 0
-                query = ReadEvents(
-                    key, end, revision, reader=reader, watchers=1, wait_ms=wait_ms, reached=reached
-                )
-                result = self.do(query)
-                if result.revision < reached:
-                    raise RefusedError(Why.FUTURE)
-                yield result
-                revision, wait_ms = result.next_event[0], WAIT_MS
-
-        return follow(revision if revision > 0 else now.revision + 1, secrets.randbits(62))
+    def _follow(self, key: bytes, end: bytes, revision: int, seen: int) -> Iterator[StoreResult]:
+        """Yield the results of a watch from `revision` on. `seen` is the map's revision in the last answer."""
+        has_defaults = self.mode is None and self.node is None
+        is_linearizable = has_defaults or self.mode in (LINEARIZABLE, FOLLOWER)
+        reader = secrets.randbits(62)
+        wait_ms = 0  # the first result comes at once
+        while True:
+            # Only for a linearizable read does a lower revision prove a restore. Another may reach a lagging node.
+            reached = seen if is_linearizable else 0
+            query = ReadEvents(
+                key, end, revision, reader=reader, watchers=1, wait_ms=wait_ms, reached=reached
+            )
+            result = self.do(query)
+            if result.revision < reached:
+                raise RefusedError(Why.FUTURE)
+            yield result
+            seen = result.revision
+            revision, _ = result.next_event
+            wait_ms = WAIT_MS
 
     @contextlib.contextmanager
     def lease(self, ttl_s: int, lost: Callable[[], object] = lambda: None) -> Iterator[int]:
@@ -242,9 +250,11 @@ class Store:
 
         If it has ended, or could not be renewed in time, another thread calls `lost`.
         """
-        granted, ending = self.do(Grant(ttl_s)), threading.Event()
+        granted = self.do(Grant(ttl_s))
+        ending = threading.Event()
 
         def renew() -> None:
+            """Renew the lease after each third of its TTL. The other two thirds are the timeout of the renewal."""
             renewing = Store(self.client, granted.ttl_s * 2 / 3)
             try:
                 while not ending.wait(granted.ttl_s / 3):
@@ -276,20 +286,25 @@ class Store:
         check_type("name", name, bytes | bytearray | memoryview | SupportsBytes, "bytes")
         check_integer("lease", lease)
         check_seconds("wait_s", wait_s)
-        key, deadline = b"%s/%x" % (name, lease), monotonic() + wait_s
-        own = self.do(Txn(then=[Put(key, lease=lease), Select(key)])).results[1].items[0]
-        token = own.create_revision
+        key = b"%s/%x" % (name, lease)
+        deadline = monotonic() + wait_s
+        _, selected = self.do(Txn(then=[Put(key, lease=lease), Select(key)])).results
+        token = selected.items[0].create_revision
+        # Our key and all older ones, which are ahead of it in the queue.
         ahead = Select(*with_prefix(name + b"/"), keys_only=True, created=(0, token))
-        fresh = Store(self.client, self.timeout)
+        linearizable = Store(self.client, self.timeout)  # a stale read could grant the lock twice
         while True:
-            found = fresh.do(ahead)
+            found = linearizable.do(ahead)
             queue = [item.key for item in found.items]
             if queue == [key]:
                 return Held(key, token)
             if key not in queue:
                 raise RefusedError(Why.LEASE_NOT_FOUND)
-            if (left_s := deadline - monotonic()) < 0:
+            left_s = deadline - monotonic()
+            if left_s < 0:
                 self.do(Delete(key))
                 raise TimeoutError(f"another client still holds the lock after {wait_s:g} s")
             wait_ms = math.ceil(1000 * min(left_s, 60))
-            _finished(changed(ahead.key, ahead.end, found.revision, fresh._ask, wait_ms=wait_ms))
+            _run_blocking(
+                changed(ahead.key, ahead.end, found.revision, linearizable._ask, wait_ms=wait_ms)
+            )

@@ -133,8 +133,9 @@ class ClientConfig:
     def __post_init__(self) -> None:
         """Raise ValueError unless the node's limits allow these windows."""
         for setting in fields(ClientConfig):
-            check_number(setting.name, value := getattr(self, setting.name))
-            # A float such as 1e9 would end the client's thread.
+            value = getattr(self, setting.name)
+            check_number(setting.name, value)
+            # Round up to an integer: a float such as 1e9 would raise an error on the client's thread.
             if math.isfinite(value) and type(value) is not UsualWindow:
                 object.__setattr__(self, setting.name, math.ceil(value))
         limits = {
@@ -147,7 +148,8 @@ class ClientConfig:
             "backoff_ns_min": self.backoff_ns_max,
         }
         for name, most in limits.items():
-            if not 0 < (value := getattr(self, name)) <= most:
+            value = getattr(self, name)
+            if not 0 < value <= most:
                 raise ValueError(f"{name} must be above 0 and at most {most:.12g}, not {value}")
 
 
@@ -204,6 +206,7 @@ def check_reader(node: int | None, mode: ReadMode | None) -> None:
 
 
 def _seconds(text: str) -> float:
+    """Read a number of seconds, with or without a unit. Raises ValueError."""
     try:
         return float(text)
     except ValueError:
