@@ -13,6 +13,7 @@ from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.emulator.load.plan import LoadPlan
 from cluster.emulator.load.run import Load, LoadReport
 from cluster.emulator.load.workload import Item, Workload, WorkloadError, synthetic
+from node.kv.outcomes import Outcome
 from tests.cluster.fake_client import FakeClient
 from wal.common.quantities import SECOND
 
@@ -193,3 +194,46 @@ def test_an_adaptive_load_sends_ahead_what_was_acknowledged_in_half_the_timeout(
 def test_a_load_ticks_although_every_answer_comes_at_once() -> None:
     run = load(FakeClient(prompt=True), operations=300_000)
     assert run.run(lambda _: run.stop()).acked < 300_000
+
+
+class ListSink:
+    """Takes lists of puts, and answers all that wait with one call."""
+
+    puts_max = 100
+
+    def __init__(self) -> None:
+        self.lists: list[int] = []
+        self._tags: list[Any] = []
+
+    def put_each(self, puts: Any, _timeout_s: float, listener: Any) -> None:
+        self.lists.append(len(puts))
+        self._tags += [tag for _, _, tag in puts]
+        self._listener = listener
+
+    def answer(self, count: int) -> None:
+        tags, self._tags = self._tags[:count], self._tags[count:]
+        self._listener([(tag, Outcome(0, 1)) for tag in tags])
+
+
+def test_the_answers_of_a_turn_are_followed_by_one_list_of_puts() -> None:
+    run = load(sink := ListSink(), outstanding=8, operations=15)
+    run._submit_and_pause()
+    sink.answer(5)
+    sink.answer(8)
+    assert (sink.lists, run.acked, run.take_latencies().count) == ([8, 5, 2], 13, 13)
+
+
+def test_a_list_of_puts_ends_at_the_limit_of_bytes() -> None:
+    run = load(sink := ListSink(), value_bytes=1 << 20, outstanding=500, rate=1e6)
+    run._submit_and_pause()
+    assert sink.lists == [16]
+
+
+def test_the_puts_before_a_failure_of_the_input_are_still_sent() -> None:
+    def read(_: int) -> Iterator[Item]:
+        yield Item(b"k", b"v")
+        raise WorkloadError("became shorter")
+
+    run = Load(sink := ListSink(), LoadPlan(Workload("broken", 2, 2, read)))
+    run._submit_and_pause()
+    assert (sink.lists, run.submitted) == ([1], 1)
