@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.client.core import ClientCore
+from cluster.client.request import Call
 from cluster.client.types import LOCAL, Get, ModelQuery
 from node.kv import commands
 from node.kv.history import GRACE_MS
@@ -18,7 +19,7 @@ class Desk:
     def __init__(self):
         self.node, self.core = Node(), ClientCore(CLUSTER, [1], 1)
         self.node.lead_alone()
-        self.node.replies.reply = lambda _, parts: self.core.receive(1, parts, self.now)
+        self.node.replies.reply = lambda _, parts: self.core.receive(1, [parts], self.now)
         self.node.runtime.machine.state.history.bytes_max = 1 << 20
         self.requests, self.done = 0, {}
         self.put(b"first")
@@ -45,7 +46,8 @@ class Desk:
                 self.node.run_until_idle()
 
     def put(self, key, value=b""):
-        ticket = self.core.submit_write(commands.put(key, value), self.now, self.now + 100 * MS)
+        call = Call(commands.put(key, value), self.now + 100 * MS)
+        (ticket,) = self.core.submit_writes([call], self.now)
         self.run()
         return self.done[ticket].revision
 
@@ -130,7 +132,8 @@ def test_a_node_parks_only_so_many_reads(desk, monkeypatch):
 def catch_up_past_a_compaction(desk):
     """Apply three puts, a compaction, and a put that the leader made long after it, all in an instant."""
     revision = [desk.put(b"k", b"%d" % n) for n in range(3)][-1]
-    desk.core.submit_write(commands.request(Compact(revision)), desk.now, desk.now + 100 * MS)
+    compaction = Call(commands.request(Compact(revision)), desk.now + 100 * MS)
+    desk.core.submit_writes([compaction], desk.now)
     desk.run()
     state = desk.node.runtime.machine.state
     state.time_ms += 2 * GRACE_MS
