@@ -10,9 +10,10 @@ from cluster.client.types import DefiniteError, Get, IndefiniteError
 from node.kv import commands
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome, Outcomes
-from node.wire.client import Status, encode_read_reply, encode_refusal, encode_write_reply
+from node.wire.client import Status, encode_read_reply, encode_refusal
 from tests.cluster.client_script import MS, SECOND, opened
 from tests.cluster.fake_cluster import GENEROUS_S
+from tests.support.replies import encode_write_reply
 
 
 def in_flight(count, **knobs):
