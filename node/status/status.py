@@ -287,10 +287,10 @@ def _traffic(
         ),
         LaneSnapshot(
             "client",
-            clients.bytes_in,
-            clients.bytes_out,
-            clients.frames_in,
-            clients.frames_out,
+            clients.socket.bytes_in,
+            clients.unsent.bytes_out,
+            clients.socket.frames_in,
+            clients.unsent.frames_out,
             malformed=clients.malformed,
             foreign=clients.foreign,
             refused=clients.refused,
@@ -308,7 +308,7 @@ def _traffic(
     read_p50_ns, read_p99_ns = node.meter.reads.times.quantiles(0.5, 0.99)
     return TrafficSnapshot(
         lanes=channels,
-        dropped=peers.dropped + clients.dropped + admin.dropped + node.dropped,
+        dropped=peers.dropped + clients.unsent.dropped + admin.dropped + node.dropped,
         malformed=sum(channel.malformed for channel in channels),
         foreign=sum(channel.foreign + channel.stale for channel in channels),
         reads=node.meter.reads.answered,

@@ -13,7 +13,8 @@ reports each socket that it has used (`touched`), and `wait` asks these sockets 
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 
 import zmq
 
@@ -52,13 +53,17 @@ class Waiter[Name]:
         """Stop waiting for a socket, which the caller closes next."""
         self._sockets.pop(name)
         self._touched.discard(name)
-        fd = next(fd for fd, its_name in self._names.items() if its_name == name)
+        fd = next(fd for fd, watched in self._names.items() if watched == name)
         del self._names[fd]
         self._selector.unregister(fd)
 
     def touched(self, names: Collection[Name]) -> None:
         """Report sockets that were used and may still have messages."""
         self._touched.update(names)
+
+    def marker(self, name: Name) -> Callable[[], object]:
+        """Return a function with which the owner of one socket reports it as `touched`."""
+        return partial(self._touched.add, name)
 
     def wait(self, timeout_s: float | None) -> set[Name]:
         """Wait up to `timeout_s` (None: without end). Return the names that may have something to read.
@@ -67,7 +72,8 @@ class Waiter[Name]:
         """
         ready = set()
         while self._touched:
-            if has_message(self._sockets[name := self._touched.pop()]):
+            name = self._touched.pop()
+            if has_message(self._sockets[name]):
                 ready.add(name)
         if ready or (timeout_s is not None and timeout_s < 0):
             timeout_s = 0
@@ -81,7 +87,7 @@ class Waiter[Name]:
 
     def has_unread(self) -> bool:
         """Tell whether a socket that was used has a message, which its descriptor does not show."""
-        self._touched = {name for name in self._touched if has_message(self._sockets[name])}
+        self._touched -= {name for name in self._touched if not has_message(self._sockets[name])}
         return bool(self._touched)
 
     def close(self) -> None:

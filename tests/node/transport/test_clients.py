@@ -22,6 +22,7 @@ from node.limits import (
     UNSENT_REPLIES_BYTES_MAX,
 )
 from node.raft.types import GroupId
+from node.transport.client_socket import ClientSocket
 from node.transport.clients import ClientChannel
 from node.transport.sockets import bind_router
 from node.wire.client import (
@@ -58,7 +59,7 @@ class Rig:
         self.endpoint = f"ipc://{directory}/n1.client"
         self.context: zmq.Context = zmq.Context()
         self.router = bind_router(self.context, self.endpoint, PEER_FRAME_BYTES_MAX)
-        self.lane = ClientChannel(self.router, CLUSTER)
+        self.lane = ClientChannel(ClientSocket(self.router, mark_used=lambda: None), CLUSTER)
         self.node = Node()
         self.node.lead_alone()
         for group in self.node.multi.groups.values():
@@ -125,8 +126,8 @@ def test_a_put_and_a_get_over_the_socket(rig):
     found = rig.ask(encode_read_request(read_of([1, b"k"])))
     assert isinstance(found, ReadReply)
     assert found.results[0][1] == [b"k", b"v" * 100_000, 1, 1, 1]
-    assert (rig.lane.requests, rig.lane.frames_out) == (3, 3)
-    assert rig.lane.bytes_in > 100_000 < rig.lane.bytes_out
+    assert (rig.lane.requests, rig.lane.unsent.frames_out) == (3, 3)
+    assert rig.lane.socket.bytes_in > 100_000 < rig.lane.unsent.bytes_out
 
 
 # --- definite refusals ----------------------------------------------------------------
@@ -246,7 +247,7 @@ def test_a_reply_to_a_client_that_is_gone_is_dropped_and_counted(rig):
         assert time.monotonic() < deadline
         rig.lane.receive(rig.node.multi)  # a ROUTER learns of the end only when it reads
     rig.node.run_until_idle()
-    assert (rig.lane.dropped, rig.lane.frames_out) == (1, 0)
+    assert (rig.lane.unsent.dropped, rig.lane.unsent.frames_out) == (1, 0)
     assert isinstance(rig.ask(encode_write_request(write_of(SESSION))), WriteReply)
 
 
@@ -256,8 +257,8 @@ def test_a_client_that_reads_nothing_loses_replies_and_costs_no_time_and_bounded
     rig.serve()
     began = time.monotonic()
     count = 0
-    while rig.lane.dropped == 0:
-        rig.lane.reply(b"lazy", [b"x" * 50_000])
+    while rig.lane.unsent.dropped == 0:
+        rig.lane.send_replies([(b"lazy", [b"x" * 50_000])])
         count += 1
         assert count < UNSENT_REPLIES_BYTES_MAX // 50_000 + 2 * PEER_HIGH_WATER_MARK
     assert time.monotonic() - began < DEADLINE_S
@@ -311,11 +312,12 @@ def test_a_small_write_does_not_keep_the_block_in_which_it_arrived():
 
 
 def test_a_retry_of_a_large_write_in_the_same_turn_is_answered_but_not_appended(rig):
-    before, sends = rig.node.core.log.last_index, rig.lane.sends
+    before = rig.node.core.log.last_index
     for number in (8, 9):
         rig.node.runtime.write([write_of(b"x" * 70_000, request_id=number)])
     rig.node.run_until_idle()
-    assert (rig.node.core.log.last_index, rig.lane.sends) == (before + 1, sends + 2)
+    assert rig.node.core.log.last_index == before + 1
+    assert rig.lane.unsent.dropped == 2, "two replies, to a client that is not connected"
 
 
 def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):

@@ -10,6 +10,7 @@ from node.kv.outcomes import Outcome, Outcomes
 from node.limits import PEER_FRAME_BYTES_MAX
 from node.raft.types import FOREVER
 from node.transport import forwarding
+from node.transport.client_socket import ClientSocket
 from node.transport.faulty import FaultyLinks, with_flipped_bit
 from node.transport.forwarding import ForwardingChannel
 from node.transport.sockets import bind_router, receive_parts
@@ -47,7 +48,8 @@ class Node:
 
     def restart(self, incarnation):
         self.me = Sender(CLUSTER, self.number, incarnation)
-        self.lane = ForwardingChannel(self.socket, self.me, self, lambda _: self)
+        socket = ClientSocket(self.socket, mark_used=lambda: None)
+        self.lane = ForwardingChannel(socket, self.me, self, lambda _: self, on_relay=lambda: None)
 
     def is_crossing(self, _peer, _flow):
         return False
@@ -77,10 +79,10 @@ class Node:
         request, outcomes = self.requests[position], Outcomes()
         outcomes.add(Outcome(0, revision))
         origin = ReplyOrigin(request.request_id, 0)
-        self.lane.reply(request.client, encode_write_reply(origin, outcomes))
+        self.lane.send_replies([(request.client, encode_write_reply(origin, outcomes))])
 
     def deliver(self, to):
-        self.lane.end_turn()
+        self.lane.flush()
         while self.frames:
             frame = self.frames.pop(0)
             assert max(map(len, frame)) <= PEER_FRAME_BYTES_MAX
@@ -117,7 +119,7 @@ def test_a_reply_for_an_earlier_life_of_the_relaying_node_is_dropped(nodes):
     own.restart(incarnation=200)  # the same socket, so the identity of the client repeats
     target.answer()
     target.deliver(own)
-    assert (reply_of(client), own.lane.dropped) == (None, 1)
+    assert (reply_of(client), own.lane.unsent.dropped) == (None, 1)
 
 
 def test_a_retry_is_not_relayed_while_the_first_attempt_crosses_a_narrow_link(nodes):
@@ -200,7 +202,7 @@ def test_the_answer_to_a_write_waits_until_the_own_node_has_stored_and_applied_i
     for durable, applied in ((8, 9), (9, 8), (9, 9)):
         assert reply_of(client) is None
         own.core.durable_index, own.applied = durable, applied
-        own.lane.end_turn()
+        own.lane.flush()
     assert reply_of(client).outcomes[0].revision == 5
 
 
@@ -212,9 +214,11 @@ def test_a_refusal_does_not_wait_and_answers_that_wait_are_bounded(nodes, monkey
     target.applied = 9
     target.answer()
     target.answer()
-    target.lane.reply(target.requests[0].client, encode_refusal(ReplyOrigin(7, 0), Status.BUSY, ""))
+    target.lane.send_replies(
+        [(target.requests[0].client, encode_refusal(ReplyOrigin(7, 0), Status.BUSY, ""))]
+    )
     target.deliver(own)
-    assert (reply_of(client).status, own.lane.dropped) == (Status.BUSY, 1)
+    assert (reply_of(client).status, own.lane.unsent.dropped) == (Status.BUSY, 1)
 
 
 def test_a_reply_that_is_larger_than_a_part_of_a_peer_frame_passes(nodes):
@@ -222,7 +226,7 @@ def test_a_reply_that_is_larger_than_a_part_of_a_peer_frame_passes(nodes):
     client = own.ask(2)
     own.deliver(target)
     parts = [b"head", bytes(range(256)) * (PEER_FRAME_BYTES_MAX // 256 + 1)]
-    target.lane.reply(target.requests[0].client, parts)
+    target.lane.send_replies([(target.requests[0].client, parts)])
     target.deliver(own)
     assert [*map(bytes, split_reply(receive_parts(client)))] == parts
 

@@ -4,9 +4,11 @@ import contextlib
 import select
 import socket
 import tempfile
+import time
 import types
 from pathlib import Path
 
+import msgspec
 import pytest
 import zmq
 
@@ -20,9 +22,11 @@ from node.dlog.refusals import Problem
 from node.hardware.notation import read_hardware
 from node.hardware.wires import CONNECTION_BYTES_MAX, with_headers
 from node.limits import CLIENT_HIGH_WATER_MARK, MIB, UNSENT_REPLIES_BYTES_BUSY
-from node.raft.types import FOREVER
+from node.raft.types import FOREVER, NEVER
 from node.transport.admin import HIGH_WATER_MARK, AdminChannel, AdminPool, encode_request
+from node.transport.client_socket import ClientSocket
 from node.transport.clients import ClientChannel
+from node.transport.nic import EmulatedNic
 from node.transport.sockets import (
     REDIAL_NS_MAX,
     REDIAL_NS_MIN,
@@ -93,13 +97,13 @@ def place():
 
 def reply_numbers(lane, client, count, size):
     for number in range(count):
-        lane.reply(client, [b"%d" % number, bytes(size)])
+        lane.send_replies([(client, [b"%d" % number, bytes(size)])])
 
 
 def read_numbers(lane, dealer, count):
     numbers = []
-    while len(numbers) + lane.dropped < count:
-        lane.send_unsent()
+    while len(numbers) + lane.unsent.dropped < count:
+        lane.socket.send_unsent()
         if dealer.poll(1):
             numbers.append(int(bytes(split_reply(dealer.recv_multipart())[0])))
     return numbers
@@ -107,26 +111,59 @@ def read_numbers(lane, dealer, count):
 
 @pytest.mark.parametrize("way", ["direct", "through the NIC"])
 def test_a_client_that_reads_late_gets_all_replies_in_order(place, way):
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     reader = place.client(router, b"reader")
+    nic = EmulatedNic(0, time.monotonic_ns)
     if way != "direct":
-        lane.nic.follow(read_hardware(nic="1Gbit"))
+        nic.follow(read_hardware(nic="1Gbit"))
+        lane.follow_nic(nic)
     reply_numbers(lane, b"reader", 1_000, 4_000)
     if way != "direct":
-        assert lane.frames_out == 0
-        until(lambda: (lane.nic.release(), lane.nic.next_ns)[1] == FOREVER)
+        assert lane.unsent.frames_out == 0
+        until(lambda: (nic.release(), nic.next_ns)[1] == FOREVER)
     assert lane.unsent.size
     assert read_numbers(lane, reader, 1_000) == [*range(1_000)]
     assert (lane.unsent.clients, lane.unsent.size) == ({}, 0)
-    assert lane.frames_out == 1_000
+    assert lane.unsent.frames_out == 1_000
+
+
+def test_requests_and_replies_in_the_nic_keep_their_order_when_it_is_switched_off(place):
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
+    client, taken = place.client(router, b"reader"), []
+    sink = types.SimpleNamespace(take_requests=lambda requests: taken.extend(requests) or [])
+    nic = EmulatedNic(0, lambda: 1)
+
+    def ask(number):
+        request = msgspec.structs.replace(read_of([1, b"k"]), request_id=number)
+        client.send_multipart(encode_read_request(request))
+        assert router.poll(WAIT_MS)
+
+    nic.follow(read_hardware(nic="10kB/s"))
+    lane.follow_nic(nic)
+    for number in (1, 2):
+        ask(number)
+        lane.receive(sink)
+        lane.send_replies([(b"reader", [b"%d" % number, b""])])
+    assert (taken, lane.unsent.frames_out) == ([], 0)
+    nic.follow(read_hardware())
+    lane.follow_nic(nic)
+    assert (lane.link, lane.link.due_ns) == (lane.socket, NEVER)
+    ask(3)
+    lane.receive(sink)
+    lane.send_replies([(b"reader", [b"3", b""])])
+    assert [request.request_id for request in taken] == [1, 2, 3]
+    assert read_numbers(lane, client, 3) == [1, 2, 3]
+    assert lane.link.due_ns == FOREVER
 
 
 def test_a_full_nic_drops_a_reply_and_does_not_count_it_as_sent(place):
-    lane = ClientChannel(place.router(), CLUSTER)
-    lane.nic.follow(read_hardware(nic="1Gbit"))
+    lane = ClientChannel(ClientSocket(place.router(), mark_used=lambda: None), CLUSTER)
+    nic = EmulatedNic(0, time.monotonic_ns)
+    nic.follow(read_hardware(nic="1Gbit"))
+    lane.follow_nic(nic)
     for _ in range(-(-CONNECTION_BYTES_MAX // with_headers(MIB)) + 3):
-        lane.reply(b"reader", [LARGE])
-    assert (lane.dropped, lane.frames_out, lane.bytes_out) == (3, 0, 0)
+        lane.send_replies([(b"reader", [LARGE])])
+    assert (lane.unsent.dropped, lane.unsent.frames_out, lane.unsent.bytes_out) == (3, 0, 0)
 
 
 @pytest.mark.long(1)
@@ -135,18 +172,18 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
     monkeypatch.setattr(
         "node.transport.replies._STALLED_NS", FOREVER
     )  # however slow the machine is
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     lane.unsent.refuse_log_read = messages.refuse_read
     reader, numbers, busy = place.client(router, b"reader"), range(1, 501), 0
     for number in numbers:
         if source == "map":
-            lane.reply(b"reader", encode_read_reply(ReplyOrigin(number, 0), [[LARGE]]))
+            lane.send_replies([(b"reader", encode_read_reply(ReplyOrigin(number, 0), [[LARGE]]))])
         else:
-            lane.reply(b"reader", messages.encode(number, messages.Batches([], LARGE)))
-    assert lane.dropped == 0
+            lane.send_replies([(b"reader", messages.encode(number, messages.Batches([], LARGE)))])
+    assert lane.unsent.dropped == 0
     assert lane.unsent.size < UNSENT_REPLIES_BYTES_BUSY + 2 * MIB
     for number in numbers:
-        until(lambda: (lane.send_unsent(), reader.poll(1))[1])
+        until(lambda: (lane.socket.send_unsent(), reader.poll(1))[1])
         parts = split_reply(reader.recv_multipart())
         if source == "map":
             answered = (reply := decode_reply(parts)).origin.request_id
@@ -160,7 +197,10 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
 
 def test_only_a_client_with_waiting_replies_is_refused_new_requests(place, monkeypatch):
     monkeypatch.setattr("node.transport.clients.UNSENT_REPLIES_BYTES_BUSY", MIB)
-    lane, taken = ClientChannel(router := place.router(), CLUSTER), []
+    lane, taken = (
+        ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER),
+        [],
+    )
     clients = [place.client(router, name) for name in (b"behind", b"other")]
     reply_numbers(lane, b"behind", 400, 10_000)
     for client in clients:
@@ -177,17 +217,17 @@ def test_a_stalled_client_loses_replies_above_half_the_budget_and_another_above_
 ):
     monkeypatch.setattr(node.transport.replies, "UNSENT_REPLIES_BYTES_MAX", 8 * MIB)
     monkeypatch.setattr(node.transport.replies, "_STALLED_NS", stalled_ns)
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     place.client(router, b"slow")
     reply_numbers(lane, b"slow", 1_600, 10_000)
     assert limit - MIB < lane.unsent.size <= limit
-    assert lane.frames_out + lane.dropped + len(lane.unsent.clients[b"slow"]) == 1_600
+    assert lane.unsent.frames_out + lane.unsent.dropped + len(lane.unsent.clients[b"slow"]) == 1_600
 
 
 def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(place, monkeypatch):
     monkeypatch.setattr(node.transport.replies, "_STALLED_NS", FOREVER)
     monkeypatch.setattr(node.transport.replies, "UNSENT_REPLIES_BYTES_MAX", 4 * MIB)
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     for name in (b"a", b"b", b"c"):
         place.client(router, name)
         reply_numbers(lane, name, 400, 10_000)
@@ -195,18 +235,18 @@ def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(pl
     reply_numbers(lane, b"reader", 400, 10_000)
     kept = sum(len(reply[1]) for queue in lane.unsent.clients.values() for reply in queue)
     assert 3 * MIB < kept <= 4 * MIB
-    assert lane.dropped
-    lane.dropped = 0
+    assert lane.unsent.dropped
+    lane.unsent.dropped = 0
     assert read_numbers(lane, reader, 400) == [*range(400)]
 
 
 def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     leaver = place.client(router, b"leaver")
     reply_numbers(lane, b"leaver", 400, 10_000)
     assert lane.unsent.size
     leaver.close(0)
-    until(lambda: (lane.send_unsent(), lane.unsent.size)[1] == 0)
+    until(lambda: (lane.socket.send_unsent(), lane.unsent.size)[1] == 0)
     assert not lane.unsent.clients
 
 
@@ -367,7 +407,7 @@ def test_clients_that_stop_reading_share_one_bound_and_do_not_block_a_reader(pla
     monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_SHARED", 4 * MIB)
     monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_MAX", 12 * MIB)
     monkeypatch.setattr("node.transport.replies.UNSENT_REPLIES_BYTES_MAX", 16 * MIB)
-    lane = ClientChannel(router := place.router(), CLUSTER)
+    lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     suspended = [b"suspended %d" % number for number in range(4)]
     for name in suspended:
         dealer = place.dealer()
@@ -377,15 +417,15 @@ def test_clients_that_stop_reading_share_one_bound_and_do_not_block_a_reader(pla
         router.recv_multipart()
         reply_numbers(lane, name, 30, MIB)
     # Beside the node, each client's own ZeroMQ holds up to two replies.
-    assert lane.bytes_out < (12 + 2 * len(suspended) + 1) * MIB
+    assert lane.unsent.bytes_out < (12 + 2 * len(suspended) + 1) * MIB
     assert lane.unsent.size <= 16 * MIB
 
     reader = place.client(router, b"reader")
     for number in range(20):
-        lane.reply(b"reader", [b"%d" % number, LARGE])
-        until(lambda: (lane.send_unsent(), reader.poll(1))[1])
+        lane.send_replies([(b"reader", [b"%d" % number, LARGE])])
+        until(lambda: (lane.socket.send_unsent(), reader.poll(1))[1])
         assert bytes(split_reply(reader.recv_multipart())[0]) == b"%d" % number
 
     for dealer in place.sockets[1:]:
         dealer.close(0)
-    until(lambda: (lane.send_unsent(), lane.unsent.size)[1] == 0)
+    until(lambda: (lane.socket.send_unsent(), lane.unsent.size)[1] == 0)

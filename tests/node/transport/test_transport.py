@@ -485,13 +485,14 @@ def test_two_clients_of_one_name_leave_the_router_working(rig):
         assert rig.receive(count) == [beat()]
 
 
-def test_only_a_view_of_a_whole_frame_is_sent_as_that_frame():
+def test_only_a_view_of_a_whole_frame_is_sent_as_that_frame(monkeypatch):
     frame = zmq.Frame(bytes(range(256)) * 512)
     whole = frame.buffer
-    others, socket = [whole[1:], whole[:-1], bytes(whole), memoryview(bytes(whole)), b""], Mock()
-    send_parts(socket, [whole, *others])
-    for call, part in zip(socket.send.call_args_list, [frame, *others], strict=True):
-        assert call.args[0] is part
+    others, send = [whole[1:], whole[:-1], bytes(whole), memoryview(bytes(whole)), b""], Mock()
+    monkeypatch.setattr("node.transport.sockets.send_part", send)
+    send_parts(Mock(), [whole, *others])
+    for call, part in zip(send.call_args_list, [frame, *others], strict=True):
+        assert call.args[1] is part
 
 
 def test_a_large_part_is_sent_without_the_garbage_thread_of_pyzmq(rig, monkeypatch):

@@ -20,9 +20,8 @@ client = Connections(Endpoints(bytes(16), {1: sys.argv[1]}), 1_000)
 socket = client.sockets[1]
 socket.send(b"hello")
 name = router.recv_multipart()[0]
-replies = ReplyQueues(router, print)
-for _ in range(200):
-    replies.send(name, [b"head", b"body"])
+replies = ReplyQueues(router)
+replies.send([(name, [b"head", b"body"])] * 200)
 socket.poll()
 parts = receive_parts(socket)
 monitor = client._dialers[1].monitor

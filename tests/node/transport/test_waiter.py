@@ -10,6 +10,7 @@ import psutil
 import pytest
 import zmq
 
+from node.transport.client_socket import ClientSocket
 from node.transport.clients import ClientChannel
 from node.transport.sockets import bind_router, has_message
 from node.transport.waiter import Waiter
@@ -194,15 +195,16 @@ def test_a_reply_to_a_client_that_is_gone_counts_as_a_use_of_the_lane(rig, tmp_p
     dealer = rig.context.socket(zmq.DEALER)
     dealer.connect(f"ipc://{tmp_path}/c")
     rig.ours["client"], rig.theirs["client"] = router, dealer
-    lane = ClientChannel(router, CLUSTER)
+    marks = []
+    lane = ClientChannel(ClientSocket(router, mark_used=lambda: marks.append(1)), CLUSTER)
     rig.waiter.add_socket("client", router)
     dealer.send_multipart(encode_write_request(write_of(SESSION)))
     until(rig, "client")
     attempts = 0
     while attempts == 0 or not rig.fd_is_silent("client"):
-        lane.reply(b"gone", [b"answer"])
+        lane.send_replies([(b"gone", [b"answer"])])
         attempts += 1
-    assert (lane.dropped, lane.frames_out, lane.sends) == (attempts, 0, attempts)
+    assert (lane.unsent.dropped, lane.unsent.frames_out, len(marks)) == (attempts, 0, attempts)
     assert rig.waiter.wait(0) == set(), "a request waits, and nothing tells of it"
     rig.waiter.touched(("client",))
     assert rig.waiter.wait(PATIENCE_S) == {"client"}
