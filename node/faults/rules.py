@@ -24,7 +24,6 @@ from wal.common.devices import Device
 from wal.faults.draws import Stream
 
 RULES_FILE: Final = "rules.json"
-_SLEEP_NS_MIN: Final = 1_000_000
 COUNTED_MAX: Final = 64
 """A node reports the strikes of so many faults: twice as many as can stand at once."""
 _COPIES_MAX: Final = 4
@@ -165,10 +164,7 @@ class FaultRules:
         self.has_faults = False
         """Whether any node has a rule. Then none may doze, because the beat that rouses it may not arrive."""
         self.offset_ns = 0
-        """How far the node's clock is ahead. It stays after a fault: this clock must not go back."""
-        self.awake_limit_ns = 0
-        """If `boot_ns` is further ahead of `true_ns`, the machine has slept."""
-        self._slept_ns = self._lead_ns = 0
+        """How far faults have moved the node's clock ahead. It stays after a fault: this clock must not go back."""
         self.hits: dict[int, int] = {}
         """By fault: messages that it affected, or readings of the clock that it changed."""
         self._node = node
@@ -218,21 +214,6 @@ class FaultRules:
         for rule in self.holds:
             self._count(rule)
         return {rule.fault for rule in self.holds}
-
-    @property
-    def skew_ns(self) -> int:
-        """The part of `offset_ns` that faults have caused."""
-        return self.offset_ns - self._slept_ns
-
-    def count_sleep(self, lead_ns: int) -> None:
-        """Add the time in which `true_ns` stood still, because a lease must also end while the machine sleeps.
-
-        `lead_ns` is how far `boot_ns` is ahead of `true_ns`. The first call only takes note of it.
-        """
-        slept_ns = lead_ns - self._lead_ns if self.awake_limit_ns else 0
-        self.offset_ns += slept_ns
-        self._slept_ns += slept_ns
-        self._lead_ns, self.awake_limit_ns = lead_ns, max(1, lead_ns + _SLEEP_NS_MIN)
 
     def now_ns(self) -> int:
         """Return the time that this node believes. It never goes back."""

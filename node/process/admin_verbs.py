@@ -24,6 +24,7 @@ from node.faults.disk import DiskFaults, FaultError
 from node.faults.rules import rules_for
 from node.kv.effects import Effects
 from node.kv.machine import KeyValueMachine
+from node.process.clock import RealClock
 from node.process.single_step import SingleStep
 from node.process.tuning import Tuner
 from node.raft.cause import Reason
@@ -48,6 +49,7 @@ class NodeParts(NamedTuple):
     """What the verbs act on."""
 
     node: MultiRaft
+    clock: RealClock
     store: WalStore
     transport: PeerTransport
     clients: ForwardingChannel
@@ -65,16 +67,21 @@ class AdminVerbs:
         parts: NodeParts,
         source: StatusSource,
         request_stop: Callable[[], None],
+        follow_emulation: Callable[[], None],
     ) -> None:
-        """`source` describes the process at its start."""
-        self._node, self._store, self._disk = parts.node, parts.store, parts.disk
-        self._transport, self._clients, self._single_step = (
-            parts.transport,
-            parts.clients,
-            parts.single_step,
-        )
-        self._source, self._request_stop = source, request_stop
-        self._clock = parts.transport.faulty.rules
+        """`source` describes the process at its start. `follow_emulation` wraps and unwraps the ports."""
+        self._node = parts.node
+        self._clock = parts.clock
+        self._store = parts.store
+        self._disk = parts.disk
+        self._transport = parts.transport
+        self._fault_rules = parts.transport.faulty.rules
+        self._clients = parts.clients
+        self._single_step = parts.single_step
+        self._tuner = parts.tuner
+        self._source = source
+        self._request_stop = request_stop
+        self._follow_emulation = follow_emulation
         self._entries = NewestEntries(parts.store)
         self._status_rows = RowTable(row_key, self._group_row)
         verbs = {
@@ -83,7 +90,7 @@ class AdminVerbs:
             "fault": self._fault,
             "rules": self._rules,
             "hand": lambda args, _: parts.single_step.serve(args),
-            "tune": lambda args, _: parts.tuner.tune(args),
+            "tune": self._tune,
             "members": self._members,
             "begin": self._begin,
             "transfer": self._transfer,
@@ -119,25 +126,38 @@ class AdminVerbs:
         return group, group.machine.effects
 
     def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
+        """Return the node's status at `now`, with the groups that have changed after the answer `since`."""
+        self._single_step.update_timers()  # else a held timer would seem to have run since the last turn
         source = replace(
             self._source,
             uptime_ns=max(0, now - self._source.started_ns),
             disk=self._disk.state(),
-            hits=self._clock.hits | self._disk.hits(),
-            clock_offset_ns=self._clock.skew_ns,
+            hits=self._fault_rules.hits | self._disk.hits(),
+            clock_offset_ns=self._fault_rules.offset_ns,
         )
         channels = (self._transport, self._clients, self.channel)
-        believed = now + self._clock.offset_ns
-        own = snapshot(source, self._node, self._store, channels, now=believed)
-        if self._transport.nic.is_used:
-            own = dataclasses.replace(own, hardware=self._transport.nic.added_to(own.hardware))
-        self._status_rows.check(self._node.groups, believed)
-        own = with_disk_use(own, self._disk.emulated)
-        return encode_status(own, self._status_rows, args.get("since"), now)
+        raft_now = self._on_raft_clock(now)
+        status = snapshot(source, self._node, self._store, channels, now=raft_now)
+        nic = self._transport.nic
+        if nic.is_used:
+            status = dataclasses.replace(status, hardware=nic.added_to(status.hardware))
+        status = with_disk_use(status, self._disk.emulated)
+        self._status_rows.check(self._node.groups, raft_now)
+        return encode_status(status, self._status_rows, args.get("since"), now)
+
+    def _on_raft_clock(self, machine_ns: int) -> int:
+        """Translate a time of the machine's clock."""
+        return machine_ns + self._clock.slept_ns + self._fault_rules.offset_ns
+
+    def _tune(self, args: Mapping[str, Any], _: int) -> bool:
+        """See `Tuner.tune`. The tempo and the NIC decide which wrappers the ports need."""
+        is_done = self._tuner.tune(args)
+        self._follow_emulation()
+        return is_done
 
     def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
         contents = self._entries.words(group.core, now)
-        return group_row(group, now, self._source.started_ns + self._clock.offset_ns, contents)
+        return group_row(group, now, self._on_raft_clock(self._source.started_ns), contents)
 
     def _rules(self, args: Mapping[str, Any], _now: int) -> bool:
         """Read the faults of links and clocks again."""
@@ -145,7 +165,8 @@ class AdminVerbs:
             self._transport.faulty.replace(rules_for(args, self._source.config.run_dir))
         except OSError as error:
             raise AdminError(str(error)) from None
-        self._single_step.follow()
+        self._follow_emulation()
+        self._single_step.update_timers()
         return True
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from node.faults.rules import FaultRules
 from node.hardware.machines import Hardware, hardware_allowance_ns
 from node.limits import EMULATED_DRAIN_NS_MAX
 from node.policy import successor
+from node.ports import Clock
+from node.process.tuning import Tuner
 from node.raft.cause import Reason
 from node.raft.quorum import is_quorum
 from node.raft.transfer import TransferRefusal
@@ -23,6 +26,25 @@ _ROUND_TRIPS: Final = 3
 """The last entries, `TimeoutNow` with the new leader's first message, and the vote."""
 _TOTAL_NS_MAX: Final = 4 * DRAIN_NS_MAX
 """Less than the supervisor's default time for a clean stop."""
+
+
+class Handover:
+    """Begins a `Drain` when the main loop first asks whether the node may stop."""
+
+    def __init__(self, node: MultiRaft, clock: Clock, rules: FaultRules, tuner: Tuner) -> None:
+        self._node = node
+        self._clock = clock
+        self._rules = rules
+        self._tuner = tuner
+        self._drain: Drain | None = None
+
+    def is_done(self) -> bool:
+        """Tell whether the node may stop. Until then, hand its leaderships over."""
+        now = self._clock.now_ns()
+        if self._drain is None:
+            self._rules.clock_rules.clear()  # with a clock that stands still, the drain would never end
+            self._drain = Drain(self._node, now, self._tuner.config.hardware)
+        return self._drain.is_over(now)
 
 
 class Drain:

@@ -2,6 +2,7 @@
 
 It reads the configuration, checks the data directory, opens the log and runs the main loop.
 Whatever ends the process becomes one line on stderr and one exit code (docs/reference/exit-codes.md).
+A node refuses to run without assertions (`python -O`).
 """
 
 from __future__ import annotations
@@ -24,8 +25,10 @@ from node.exits import NodeExit, StartError
 from node.faults.disk import RELEASE_SIGNAL, DiskFaults
 from node.identity import Identity, claim_directory, recognise_directory, write_atomically
 from node.process.assertions import NO_ASSERTIONS
-from node.process.loop import NodeProcess, Start
+from node.process.lifecycle import NodeProcess
 from node.process.memory import keep_freed_memory
+from node.process.start import Start
+from node.process.wiring import open_node
 from node.status.catch_up import STARTING, progress_path
 from node.status.catch_up_meter import CatchUpMeter
 from node.storage.guard import LogGuard
@@ -53,8 +56,8 @@ from wal.compression import CODECS, require
 from wal.errors import what_to_check
 from wal.filesystem import TunableFilesystem
 
-INCARNATION_FILE: Final = "INCARNATION"
-INCARNATION_MAX: Final = 1 << 48
+START_COUNT_FILE: Final = "INCARNATION"
+START_COUNT_MAX: Final = 1 << 48
 """More than any node can be started. The number fits every field that contains it."""
 SWITCH_S: Final = 1e-4
 """How long the thread of the log waits for the interpreter. With the usual 5 ms, the disk would rest while
@@ -127,7 +130,8 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
             if code is not None:
                 return code
             assert signals.process is not None
-            config, signals.process = signals.process.tuner.config, None
+            config = signals.process.config  # what `tune` has changed stays in force
+            signals.process = None
             gc.unfreeze()
             gc.collect()
     finally:
@@ -146,7 +150,7 @@ class _StopSignals:
         for number in _STOP_SIGNALS:
             signal.signal(number, self._receive)
         if self._received:
-            process.request_stop()
+            process.stop.request()
 
     def ignore(self) -> None:
         """At its exit, Python removes the handlers. A further signal would then kill the process."""
@@ -156,7 +160,7 @@ class _StopSignals:
     def _receive(self, *_: object) -> None:
         self._received = True
         if self.process is not None:
-            self.process.request_stop()
+            self.process.stop.request()
 
 
 def _run_guarded(
@@ -176,7 +180,7 @@ def _run_guarded(
     else:
         claim_directory(config.data_dir, own)
     with _starting(config):
-        incarnation = _starts_before(config.data_dir) + 1
+        start_count = _starts_before(config.data_dir) + 1
         began_ns = time.monotonic_ns()
         log, recovered = _open_log(config, disk.filesystem, guard.known_end, catch_up)
         catch_up.enter(STARTING)
@@ -185,19 +189,20 @@ def _run_guarded(
         if not recovered.number:
             _await_beginning(config, log)
         with _starting(config):
-            _count_start(config.data_dir / INCARNATION_FILE, incarnation)
+            _count_start(config.data_dir / START_COUNT_FILE, start_count)
         start = Start(
-            incarnation,
-            parsed.lifeline_fd,
-            parsed.parent_pid,
-            disk,
-            guard,
+            start_count=start_count,
+            lifeline_fd=parsed.lifeline_fd,
+            disk=disk,
+            guard=guard,
+            log=log,
+            recovered=recovered,
             recovery_ns=recovery_ns,
             catch_up=catch_up,
         )
         _report_recovery(recovered)
         with _starting(config):
-            process = NodeProcess(config, start, (log, recovered), wake)
+            process = open_node(config, start, wake)
         signals.pass_to(process)
         gc.collect()
         gc.freeze()
@@ -215,9 +220,9 @@ def _run_guarded(
         failure = process.log_failure()
         if isinstance(failure, PoisonedLogError):
             raise failure
-        if not process.restarts:
+        if not process.stop.restarts:
             say("could not record a clean stop: the disk is full; free space before the next start")
-    return None if process.restarts else code
+    return None if process.stop.restarts else code
 
 
 @contextlib.contextmanager
@@ -295,14 +300,14 @@ def _await_beginning(config: NodeConfig, log: Log) -> None:
 
 def _starts_before(data_dir: Path) -> int:
     """Return how often the node was started before. Only its status depends on this count."""
-    path = data_dir / INCARNATION_FILE
+    path = data_dir / START_COUNT_FILE
     try:
         last = int(path.read_text(encoding="ascii"))
     except FileNotFoundError:
         last = 0
     except ValueError:
         last = -1
-    if not 0 <= last < INCARNATION_MAX:
+    if not 0 <= last < START_COUNT_MAX:
         raise StartError(
             NodeExit.DATA_DIR_UNUSABLE,
             f"{path}: expected the number of starts; write a number into the file, or delete it",
@@ -310,13 +315,13 @@ def _starts_before(data_dir: Path) -> int:
     return last
 
 
-def _count_start(path: Path, incarnation: int) -> None:
+def _count_start(path: Path, start_count: int) -> None:
     """Write the number of starts durably.
 
     The file always has the same length. So it is overwritten within one sector, because a full disk has
     no space for a new file.
     """
-    line = f"{incarnation:015d}\n"
+    line = f"{start_count:015d}\n"
     if not path.exists() or path.stat().st_size != len(line):
         write_atomically(path, line)
         return

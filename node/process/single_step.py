@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from node.ports import Clock
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 from node.transport.admin import AdminError
@@ -18,19 +19,20 @@ from node.transport.faulty import FaultyLinks
 class SingleStep:
     """Main thread, between turns."""
 
-    def __init__(self, node: MultiRaft, links: FaultyLinks) -> None:
+    def __init__(self, node: MultiRaft, links: FaultyLinks, clock: Clock) -> None:
         self._node = node
         self._links = links
+        self._clock = clock
         self.held_at: int | None = None
         """Up to when the timers were postponed; None while they run."""
 
-    def follow(self) -> None:
+    def update_timers(self) -> None:
         """Postpone the timers by the time that they were held, and begin or end a hold."""
         links = self._links
         if self.held_at is None and not links.rules.holds:
             return
         links.follow_hold()
-        now, detector = links.rules.now_ns(), self._node.detector
+        now, detector = self._clock.now_ns(), self._node.detector
         passed = 0
         if self.held_at is not None:
             passed = now - self.held_at
@@ -54,6 +56,7 @@ class SingleStep:
         `timer` returns the ns until the first held timer expires. `advance {ns}` moves the held timers on by that
         time, and returns what the node does then: "election", "heartbeat", "step down", or "" for nothing.
         """
+        self.update_timers()
         verb, numbers = args.get("verb"), args.get("numbers")
         if verb == "list":
             return [[*label, reachable] for label, reachable in self._links.held()]
@@ -73,7 +76,6 @@ class SingleStep:
         return [self._links.by_hand(verb, number) for number in numbers]
 
     def _held(self) -> list[GroupRuntime]:
-        self.follow()
         return [group for group in self._node.groups.values() if group.core.is_held]
 
     def _advance(self, by_ns: int) -> str:
@@ -96,7 +98,7 @@ class SingleStep:
 
     def _time_out(self) -> str:
         """Let the timer of every group of keys expire, or of none. Return what group 0 does."""
-        now, node = self._links.rules.now_ns(), self._node
+        now, node = self._clock.now_ns(), self._node
         groups = [group for number, group in node.groups.items() if number < node.key_groups]
         if any(group.core.is_bound(now) for group in groups):
             return "promised"

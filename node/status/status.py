@@ -38,7 +38,7 @@ from node.status.metrics import (
 from node.storage.store import WalStore
 from node.transport.admin import AdminChannel
 from node.transport.clients import ClientChannel
-from node.transport.peers import PEER_CHANNELS, PeerTransport
+from node.transport.peers import PeerTransport
 from node.wire.compression import BatchCompression
 from wal import Recovered
 from wal.common.quantities import MS
@@ -67,7 +67,7 @@ class StatusSource(msgspec.Struct, frozen=True):
     """Facts that no part of the node counts itself."""
 
     config: NodeConfig
-    incarnation: int
+    start_count: int
     uptime_ns: int
     recovered: Recovered
     recovery_ns: int
@@ -93,7 +93,7 @@ def snapshot(
     fetch = None if transfer is None else transfer.fetch
     return NodeSnapshot(
         node=source.config.node,
-        incarnation=source.incarnation,
+        incarnation=source.start_count,
         pid=os.getpid(),
         uptime_ns=source.uptime_ns,
         wal=wal_snapshot(store, source),
@@ -270,45 +270,26 @@ def _compression(part: BatchCompression) -> CompressionSnapshot:
 def _traffic(
     node: MultiRaft, peers: PeerTransport, clients: ClientChannel, admin: AdminChannel
 ) -> TrafficSnapshot:
-    between = {name: peers.counters(name) for name in PEER_CHANNELS}
-    channels = (
-        *(
-            LaneSnapshot(
-                name,
-                channel.bytes_in,
-                channel.bytes_out,
-                channel.frames_in,
-                channel.frames_out,
-                malformed=channel.malformed,
-                foreign=channel.foreign,
-                stale=channel.stale + channel.replayed,
-            )
-            for name, channel in between.items()
-        ),
+    """Return the counters of all channels, and their sums."""
+    channels = [
         LaneSnapshot(
-            "client",
-            clients.socket.bytes_in,
-            clients.unsent.bytes_out,
-            clients.socket.frames_in,
-            clients.unsent.frames_out,
-            malformed=clients.malformed,
-            foreign=clients.foreign,
-            refused=clients.refused,
-        ),
-        LaneSnapshot(
-            "admin",
-            admin.bytes_in,
-            admin.bytes_out,
-            admin.frames_in,
-            admin.frames_out,
-            malformed=admin.malformed,
-            refused=admin.refused,
-        ),
-    )
+            name,
+            counters.bytes_in,
+            counters.bytes_out,
+            counters.frames_in,
+            counters.frames_out,
+            malformed=counters.malformed,
+            foreign=counters.foreign,
+            stale=counters.stale + counters.replayed,
+        )
+        for name, counters in peers.sockets.counters.items()
+    ]
+    channels.append(_client_traffic(clients))
+    channels.append(_admin_traffic(admin))
     read_p50_ns, read_p99_ns = node.meter.reads.times.quantiles(0.5, 0.99)
     return TrafficSnapshot(
-        lanes=channels,
-        dropped=peers.dropped + clients.unsent.dropped + admin.dropped + node.dropped,
+        lanes=tuple(channels),
+        dropped=peers.sockets.dropped + clients.unsent.dropped + admin.dropped + node.dropped,
         malformed=sum(channel.malformed for channel in channels),
         foreign=sum(channel.foreign + channel.stale for channel in channels),
         reads=node.meter.reads.answered,
@@ -316,4 +297,29 @@ def _traffic(
         read_p99_ns=read_p99_ns,
         client_requests=clients.requests,
         acks=sum(group.writes.entries_acked for group in node.groups.values()),
+    )
+
+
+def _client_traffic(clients: ClientChannel) -> LaneSnapshot:
+    return LaneSnapshot(
+        "client",
+        clients.socket.bytes_in,
+        clients.unsent.bytes_out,
+        clients.socket.frames_in,
+        clients.unsent.frames_out,
+        malformed=clients.malformed,
+        foreign=clients.foreign,
+        refused=clients.refused,
+    )
+
+
+def _admin_traffic(admin: AdminChannel) -> LaneSnapshot:
+    return LaneSnapshot(
+        "admin",
+        admin.bytes_in,
+        admin.bytes_out,
+        admin.frames_in,
+        admin.frames_out,
+        malformed=admin.malformed,
+        refused=admin.refused,
     )

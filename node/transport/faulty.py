@@ -82,6 +82,15 @@ class FaultyLinks:
         due = self.queue[0].at_ns if self.queue else FOREVER
         return min(due, self.rules.held_until_ns) if self.is_holding else due
 
+    @property
+    def is_used(self) -> bool:
+        """Whether a message may need `take`, or still waits here."""
+        return bool(self.takes_all or self.rules.links or self.rules.holds or self.queue)
+
+    def affects(self, peer: int) -> bool:
+        """Tell whether the messages to a peer must pass `take`."""
+        return self.takes_all or peer in self.rules.links
+
     def _note_mode(self) -> None:
         self.takes_all = self.is_holding or self.latency_ns > 0
         self.message_trace.watch_always(always=self.takes_all)

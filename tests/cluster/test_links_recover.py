@@ -12,7 +12,7 @@ from cluster.common.files.paths import control_path
 from cluster.emulator.supervisor.control import Control
 from node.system.channels import channel_path
 from node.transport.admin import encode_request
-from node.transport.peers import PEER_CHANNELS
+from node.transport.peer_sockets import PEER_CHANNELS
 from node.wire.client import encode_read_request
 from tests.node.rig import read_of
 from tests.support.handshakes import fail_handshake, fail_next_handshake

@@ -19,7 +19,7 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import has_roles
 from node.status.metrics import MetricSpec, NodeSnapshot, WalSnapshot, samples
-from node.transport.peers import PEER_CHANNELS
+from node.transport.peer_sockets import PEER_CHANNELS
 
 GROUPS_MAX: Final = 64
 """Groups with metrics of their own: 15 nodes × 64 groups × about 25 metrics are 24,000 series."""

@@ -22,7 +22,8 @@ from node.limits import (
 from node.raft.messages import Append, Heartbeat, Message
 from node.raft.types import Batch, Buffer, GroupId, Index, NodeId, Term
 from node.transport.incarnations import SUPERSEDED_NS
-from node.transport.peers import PEER_CHANNELS, PeerTransport
+from node.transport.peer_sockets import PEER_CHANNELS, PeerSockets
+from node.transport.peers import PeerTransport
 from node.transport.sockets import bind_router, send_parts
 from node.wire.codec import Sender, decode_peer_frame, encode_bulk, encode_control
 from tests.node.mutants import DEEP, SEAL_BYTES, peer_mutants
@@ -46,16 +47,13 @@ class Rig:
         }
         me = Sender(CLUSTER, ME, 4)
         self.now = 0
-        self.transport = PeerTransport(
-            self.context,
-            me,
-            self.routers,
-            lambda lane, node: self.endpoint(node, lane),
-            now_ns=lambda: self.now,
+        sockets = PeerSockets(
+            self.context, self.routers, lambda lane, node: self.endpoint(node, lane)
         )
+        self.transport = PeerTransport(sockets, me, now_ns=lambda: self.now)
         self.transport.set_peers([PEER, OTHER])
-        self.control = self.transport.counters("control")
-        self.data = self.transport.counters("data")
+        self.control = self.transport.sockets.counters["control"]
+        self.data = self.transport.sockets.counters["data"]
         self.sockets = [*self.routers.values()]
 
     def endpoint(self, node: int, lane: str) -> str:
@@ -93,7 +91,7 @@ class Rig:
             assert time.monotonic() < deadline, "the frames did not arrive"
             if not any(router.poll(5) for router in self.routers.values()):
                 continue
-            found += self.transport.receive()
+            found += self.transport.receive(PEER_CHANNELS)
         return found
 
     def send_until(self, reached, *messages: Message) -> None:
@@ -104,7 +102,7 @@ class Rig:
             self.transport.send(messages)
 
     def close(self) -> None:
-        self.transport.close()
+        self.transport.sockets.close()
         for socket in self.sockets:
             socket.close(0)
         self.context.term()
@@ -203,7 +201,7 @@ def test_messages_to_a_dead_peer_are_dropped_at_once(rig):
     began = time.monotonic()
     rig.transport.send([beat(PEER, ME), append_to(PEER, batch_of(3, 5, b"x"), sender=ME)])
     assert time.monotonic() - began < DEADLINE_S
-    assert rig.transport.dropped == 2
+    assert rig.transport.sockets.dropped == 2
     assert rig.control.frames_out == rig.data.frames_out == 0
     control = rig.bind_peer(PEER, "control")
     rig.send_until(lambda: rig.control.frames_out, beat(PEER, ME, term=77))
@@ -219,10 +217,10 @@ def test_a_peer_that_does_not_read_costs_drops_and_no_time(rig):
     def one_more():
         nonlocal sent
         sent += 1
-        return rig.data.frames_out > 0 and rig.transport.dropped > 100
+        return rig.data.frames_out > 0 and rig.transport.sockets.dropped > 100
 
     rig.send_until(one_more, append)
-    assert rig.data.frames_out + rig.transport.dropped == sent - 1
+    assert rig.data.frames_out + rig.transport.sockets.dropped == sent - 1
     assert rig.data.frames_out <= 2 * PEER_HIGH_WATER_MARK + 64, "the queue is bounded"
     peer.close()
 
@@ -410,7 +408,7 @@ def test_a_turn_takes_a_bounded_number_of_frames_however_small(rig):
         while taken < count:
             assert rig.routers[lane].poll(DEADLINE_S * 1000)
             before = rig.total("malformed")
-            rig.transport.receive()
+            rig.transport.receive(PEER_CHANNELS)
             takes.append(rig.total("malformed") - before)
             taken += takes[-1]
         assert max(takes) <= DRAIN_FRAMES_MAX
@@ -423,8 +421,8 @@ def test_a_lane_that_was_not_read_to_its_end_is_named(rig, monkeypatch):
     rig.dealer("data").send(b"")
     assert rig.routers["data"].poll(DEADLINE_S * 1000)
     for unread in (["data"], []):
-        rig.transport.receive()
-        assert rig.transport.unread == unread
+        rig.transport.receive(PEER_CHANNELS)
+        assert rig.transport.sockets.unread == unread
 
 
 @pytest.mark.long(1, core=True)
@@ -437,7 +435,7 @@ def test_a_turn_takes_a_bounded_number_of_control_bytes(rig):
     while sum(seen) < 10:
         assert rig.routers["control"].poll(DEADLINE_S * 1000)
         before = rig.control.frames_in
-        rig.transport.receive()
+        rig.transport.receive(PEER_CHANNELS)
         seen.append(rig.control.frames_in - before)
     assert max(seen) <= DRAIN_CONTROL_BYTES_MAX // len(frame) + 1
 
@@ -457,16 +455,16 @@ def test_a_peer_whose_process_ends_is_reported_by_name(rig):
     control = rig.bind_peer(PEER, "control")
     rig.send_until(lambda: rig.control.frames_out, beat(PEER, ME))
     assert control.recv_multipart()
-    for link in rig.transport.dialers:
+    for link in rig.transport.sockets.dialers:
         assert not rig.transport.lost_peer(*link), "a living peer is not lost"
     control.close()
-    lost = until(lambda: [x for x in rig.transport.dialers if rig.transport.lost_peer(*x)])
+    lost = until(lambda: [x for x in rig.transport.sockets.dialers if rig.transport.lost_peer(*x)])
     assert lost == [(PEER, "control")]
 
 
 def test_a_peer_that_never_was_is_not_lost(rig):
     rig.transport.send([beat(PEER, ME)])
-    assert not any(dialer.monitor.poll(0) for dialer in rig.transport.dialers.values())
+    assert not any(dialer.monitor.poll(0) for dialer in rig.transport.sockets.dialers.values())
 
 
 # --- binding --------------------------------------------------------------------------

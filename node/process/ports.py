@@ -1,0 +1,203 @@
+"""The ports of the main loop to the peers, to the supervisor and to the groups. Main thread.
+
+Each port keeps `due_ns`: the time, on the machine's clock, at which it needs the loop even without a message. Each
+also tells the `Waiter` which of its sockets it has used. The port to the clients is `node.transport.forwarding`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from node.limits import APPLY_SLICE_NS, DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
+from node.process.clock import RealClock
+from node.raft.messages import Message
+from node.raft.types import FOREVER, NEVER, NodeId
+from node.runtime.multiraft import MultiRaft
+from node.status.catch_up_meter import CatchUpMeter
+from node.storage.store import WalStore
+from node.system.channels import CHANNELS, PeerChannel
+from node.tracing.messages import MessageTrace
+from node.transport.admin import AdminChannel
+from node.transport.forwarding import ForwardingChannel
+from node.transport.peer_sockets import PEER_CHANNELS
+from node.transport.peers import PeerTransport
+from node.transport.sockets import Dialer
+from node.transport.waiter import Waiter
+
+
+class PeerPort:
+    """Receives from the peers, reports lost peers, and keeps the connections in line with the membership."""
+
+    def __init__(
+        self,
+        transport: PeerTransport,
+        waiter: Waiter[str],
+        node: MultiRaft,
+        clients: ForwardingChannel,
+        clock: RealClock,
+    ) -> None:
+        self.due_ns = NEVER
+        self.names: set[str] = set(PEER_CHANNELS)
+        """The names under which the waiter reports the sockets and monitors of this port."""
+        self._transport = transport
+        self._sockets = transport.sockets
+        self._waiter = waiter
+        self._node = node
+        self._clients = clients
+        self._clock = clock
+        self._dialers: dict[tuple[NodeId, PeerChannel], Dialer] = {}
+        """The connections whose monitors the waiter knows."""
+        self._monitors: dict[str, tuple[NodeId, PeerChannel]] = {}
+        """The same connections, by the name of their monitor."""
+
+    def receive(self, ready: set[str]) -> list[Message]:
+        """Return the messages for the groups. Relayed requests and replies go to the client channel."""
+        if ready & self._monitors.keys():
+            self._read_monitors(ready)
+        messages = self._transport.receive(ready)
+        if self._sockets.unread:
+            self._waiter.touched(self._sockets.unread)
+        return self._clients.take_relayed(self._node, messages)
+
+    def flush(self, now: int) -> None:
+        """Send the delayed frames whose time has come, and maintain the connections."""
+        sockets = self._sockets
+        release_at = self._transport.release() if self._transport.has_stages else FOREVER
+        if self._node.detector.peers != sockets.peers:
+            self._follow_members()
+        if sockets.dialers != self._dialers:
+            self._watch_monitors()
+        if now >= sockets.redial_at:
+            sockets.redial()
+            self._waiter.touched(self._monitors)
+        self.due_ns = min(release_at, sockets.redial_at)
+
+    def _read_monitors(self, ready: set[str]) -> None:
+        """Report each peer whose control connection broke, and then add all channels to `ready`.
+
+        The loss of a leader makes an election timer expire at once. As for any timer, the node must first read
+        every socket, because a message that waits there may make the election needless.
+        """
+        for name, (peer, channel) in self._monitors.items():
+            if name in ready and self._transport.lost_peer(peer, channel):
+                self._node.peer_lost(peer, self._clock.now_ns(), FORGET_SPREAD_NS)
+                self._clients.peer_lost(peer)
+                ready.update(CHANNELS)
+
+    def _follow_members(self) -> None:
+        """Connect to new members, and close the connections to nodes that are no longer members."""
+        peers = self._node.detector.peers
+        for name, (peer, _) in list(self._monitors.items()):
+            if peer not in peers:
+                self._waiter.forget(name)  # while the monitor is still open
+                self.names.remove(name)
+                del self._monitors[name]
+        self._transport.set_peers(peers)
+
+    def _watch_monitors(self) -> None:
+        """Let the waiter watch the monitors of new connections."""
+        for (peer, channel), dialer in self._sockets.dialers.items():
+            name = f"monitor {peer} {channel}"
+            if name not in self._monitors:
+                self._waiter.add_socket(name, dialer.monitor)
+                self.names.add(name)
+                self._monitors[name] = peer, channel
+        self._dialers = dict(self._sockets.dialers)
+
+
+class AdminPort:
+    """Serves the supervisor: its requests, its standing request for the status, and the notes about messages."""
+
+    def __init__(
+        self,
+        channel: AdminChannel,
+        mark_used: Callable[[], object],
+        node: MultiRaft,
+        message_trace: MessageTrace,
+    ) -> None:
+        self.due_ns = FOREVER
+        self.channel = channel
+        self._mark_used = mark_used
+        self._node = node
+        self._message_trace = message_trace
+
+    def serve(self, now: int) -> None:
+        """Send the status if it is due, and answer requests. No message was received after `now`."""
+        channel = self.channel
+        uses_before = channel.uses
+        channel.push(now)
+        channel.handle_ready(now)
+        self._mark_used()
+        if channel.uses != uses_before:
+            self._node.is_in_use = True  # somebody watches, so the node must not quiesce
+        self.due_ns = channel.next_ns
+
+    def flush(self) -> None:
+        """Report the notes that are due. Votes are due in their own turn, so that their notes survive a kill."""
+        if self._message_trace.next_ns == FOREVER:
+            return
+        if self.channel.report_notes():
+            self._mark_used()
+        self.due_ns = self.channel.next_ns
+
+
+class Groups(Protocol):
+    """Runs the turns of the groups: a `GroupsPort`, or a wrapper of it (`node.process.wrappers`)."""
+
+    @property
+    def due_ns(self) -> int:
+        """When the next turn must run at the latest."""
+
+    @property
+    def expiry_ns(self) -> int:
+        """From when on a turn may find an expired timer, on the machine's clock."""
+
+    def turn(self, messages: Sequence[Message]) -> None:
+        """Run one turn with the messages that have arrived."""
+
+
+class GroupsPort:
+    """Runs each turn at the time of Raft's clock, and tells the log what the groups need from it."""
+
+    def __init__(
+        self, node: MultiRaft, clock: RealClock, store: WalStore, catch_up: CatchUpMeter
+    ) -> None:
+        self.due_ns = NEVER
+        self.expiry_ns = NEVER
+        self._node = node
+        self._clock = clock
+        self._store = store
+        self._catch_up = catch_up
+        self._awaits_disk = True
+        self._retry_at = 0
+
+    def turn(self, messages: Sequence[Message]) -> None:
+        """See `Groups`.
+
+        The clock is read after the messages were received. So a pause between the two can only lengthen a promise,
+        or make a lease look older (docs/explanation/reads.md).
+        """
+        node = self._node
+        clock = self._clock
+        now = clock.begin_turn()
+        if clock.turn_began_ns < self._catch_up.check_at:
+            node.turn(now, messages, APPLY_SLICE_NS)
+        else:
+            self._measured_turn(now, messages)
+        if node.syncs.is_awaited != self._awaits_disk:
+            self._awaits_disk = not self._awaits_disk
+            self._store.await_writes(awaited=self._awaits_disk)
+        if node.table.disk_full and clock.turn_began_ns >= self._retry_at:
+            self._retry_at = clock.turn_began_ns + DISK_FULL_RETRY_NS
+            self._store.log.retry()
+        self.due_ns = node.due_at - clock.slept_ns
+        self.expiry_ns = self.due_ns
+
+    def _measured_turn(self, now: int, messages: Sequence[Message]) -> None:
+        """Run a turn under the catch-up meter, which needs every turn of a catch-up, and a few others."""
+        node = self._node
+        self._catch_up.before_turn(node, messages, late_ns=now - node.due_at)
+        node.turn(now, messages, APPLY_SLICE_NS)
+        if self._catch_up.is_open:
+            self._catch_up.after_turn(node)
