@@ -1,6 +1,6 @@
 """Lists the crash points that a node passes, for `raftdeck test --search`.
 
-Each line of the file is a `Sighting` as JSON. All lives of all nodes append to one file.
+Each line of the file is a `Sighting` as JSON. All incarnations of all nodes append to one file.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ OPTION: Final = "crash_points"
 REPEAT_MS: Final = 250
 """A point is listed again after this time, so the number of its lines tells how rare it is."""
 POINTS_MAX: Final = 256
-"""Of one life. A program with random file names would have no end of them."""
+"""Of one incarnation. A program with random file names would have no end of them."""
 _NUMBERED: Final = re.compile(r"[0-9A-Za-z]*[0-9][0-9A-Za-z]*")
 _RANDOM: Final = re.compile(r"(?<![A-Za-z])(?=[A-Za-z]{6})(?:[A-Za-z]*[A-Z])?[a-z][A-Z][A-Za-z]*")
 """A long word with a lone small letter before a capital. Most random names have one, and few in camel case (`TxLogs`)."""

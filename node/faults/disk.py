@@ -75,7 +75,7 @@ class FaultRequest:
         return int(self.values.get(name, default))
 
     def standing(self) -> DiskFault:
-        """Return the fault to activate. Without a duration, some kinds strike only once."""
+        """Return the fault to activate. Without a duration, some kinds take effect only once."""
         kind: Any = self.kind
         once = kind in ("fail", "short", "at") and not self.values.keys() & {"for_ms", "odds"}
         words: dict[str, Any] = {n: self.values[n] for n in WORDS if n in self.values}
@@ -139,7 +139,7 @@ class DiskState(msgspec.Struct, frozen=True):
     standing: int = 0
     bites: int = 0
     bit_ns: int = -1
-    """When a fault last struck (monotonic); -1: never."""
+    """When a fault last took effect (monotonic); -1: never."""
     unsynced: int = 0
     """Bytes that a power cut would lose; 0 without power-loss mode."""
     sync_delay_us: int = 0
@@ -182,14 +182,14 @@ class DiskFaults:
             self._cache.write_back()
 
     def hits(self) -> dict[int, int]:
-        """Return how often each recent fault struck, by its number."""
-        return {each.fault.number: each.bites for each in self._board.reports()}
+        """Return how often each recent fault took effect, by its number."""
+        return {report.fault.number: report.bites for report in self._board.reports()}
 
     def name_hits(self) -> None:
-        """Name the faults that have struck once more. A program's last words may have buried the first line."""
-        for each in self._board.reports():
-            if each.bites and each.fault.number:
-                say(f"disk fault: {_report_line(each)} (fault {each.fault.number})")
+        """Name the faults that took effect, a second time. A program's last words may have buried the first line."""
+        for report in self._board.reports():
+            if report.bites and report.fault.number:
+                say(f"disk fault: {_report_line(report)} (fault {report.fault.number})")
 
     def apply(self, args: Mapping[str, Any], log: Log | None) -> dict[str, Any]:
         """Execute a request. Return lines for people, and the state of every fault.
@@ -205,16 +205,16 @@ class DiskFaults:
         match request.kind:
             case "heal":
                 healed = self._board.heal(request.number("number", 0))
-                lines = [_report_line(each) for each in healed] or ["nothing to heal"]
+                lines = [_report_line(report) for report in healed] or ["nothing to heal"]
             case "show":
-                lines = [_report_line(each) for each in self._board.reports()] or ["no faults"]
+                lines = [_report_line(report) for report in self._board.reports()] or ["no faults"]
             case "flip":
                 lines = [self._flip(request, log)]
             case "torn" | "powercut":
                 lines = [self._cut(request, log)]
             case _:
                 lines = [self._set(request.standing())]
-        return {"lines": lines, "faults": [_encoded(each) for each in self._board.reports()]}
+        return {"lines": lines, "faults": [_encoded(report) for report in self._board.reports()]}
 
     def _set(self, fault: DiskFault) -> str:
         try:
@@ -296,9 +296,11 @@ def _end(text: str) -> None:
 
 def _report_line(report: FaultReport) -> str:
     times = "1 time" if report.bites == 1 else f"{report.bites:,} times"
-    struck = f"took effect {times}, last at the {report.where}" if report.bites else "had no effect"
+    outcome = (
+        f"took effect {times}, last at the {report.where}" if report.bites else "had no effect"
+    )
     stands = f"{report.left_ms / 1000:.1f} s left" if report.left_ms else "over"
-    return f"{report.fault.kind}: {report.fault}: {struck} ({stands})"
+    return f"{report.fault.kind}: {report.fault}: {outcome} ({stands})"
 
 
 def _encoded(report: FaultReport) -> dict[str, Any]:

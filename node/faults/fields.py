@@ -40,7 +40,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "heal": ("number",),
     "show": (),
 }
-"""The options of each fault. The supervisor gives the `number`, to learn how often the fault struck."""
+"""The options of each fault. The supervisor gives the `number`, to learn how often the fault took effect."""
 
 NUMBERS: Final[Mapping[str, tuple[int, int]]] = {
     "for_ms": (1, FOR_MS_MAX),

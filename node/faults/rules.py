@@ -5,7 +5,7 @@ reads this file at its start, and again when the supervisor tells it to. So a no
 partition stays behind it. Times are ns on the machine's monotonic clock, so a rule ends without any message.
 
 The sender of a message applies the rules of a link. `FaultRules` only decides, and does no I/O. So the
-simulator uses it too. It counts how often each fault struck, which is the fault's proof.
+simulator uses it too. It counts how often each fault took effect, which is the fault's proof.
 
 Each fault decides its own `Wait` for a message, whatever the other faults of the link do. So when one of them
 ends, `leaves_at` can take its share out, and the messages under way go on as under the others alone.
@@ -25,7 +25,7 @@ from wal.faults.draws import Stream
 
 RULES_FILE: Final = "rules.json"
 COUNTED_MAX: Final = 64
-"""A node reports the strikes of so many faults: twice as many as can stand at once."""
+"""A node reports the hits of so many faults: twice as many as can stand at once."""
 _COPIES_MAX: Final = 4
 """Copies of one message, however many faults duplicate it."""
 _QUEUE_NS: Final = 1_000_000_000
@@ -162,7 +162,7 @@ class FaultRules:
         self.clock_rules: list[Rule] = []
         self.holds: list[Rule] = []
         self.has_faults = False
-        """Whether any node has a rule. Then none may doze, because the beat that rouses it may not arrive."""
+        """Whether any node has a rule. Then none may quiesce, because the beat that wakes it may not arrive."""
         self.offset_ns = 0
         """How far faults have moved the node's clock ahead. It stays after a fault: this clock must not go back."""
         self.hits: dict[int, int] = {}
@@ -179,20 +179,26 @@ class FaultRules:
     def replace(self, rules: Iterable[Rule]) -> None:
         """Take the rules of the whole cluster instead of the earlier ones."""
         self.read_ns = self.now_ns()
-        self.links, self.clock_rules, self.holds, draws = {}, [], [], {}
+        self.links = {}
+        self.clock_rules = []
+        self.holds = []
         self._cuts = []
+        draws: dict[int, Stream] = {}
         for rule in rules:
-            self._cuts += [rule] if rule.effect == "cut" else []
             draws[rule.fault] = self._draws.get(rule.fault) or Stream(rule.seed, "net", self._node)
+            if rule.effect == "cut":
+                self._cuts.append(rule)
             if rule.effect == "hold":
-                self.holds += [rule] if self._node in rule.clocks else []
+                if self._node in rule.clocks:
+                    self.holds.append(rule)
                 continue
             if self._node in rule.clocks:
                 self.clock_rules.append(rule)
             for sender, receiver in rule.links:
                 if sender == self._node:
                     self.links.setdefault(receiver, []).append(rule)
-        self._draws, self.has_faults = draws, bool(draws)
+        self._draws = draws
+        self.has_faults = bool(draws)
         self._gains = {rule.fault: self._gains.get(rule.fault, 0) for rule in self.clock_rules}
         for key in [key for key in self._queues if key[0] not in draws]:
             del self._queues[key]
@@ -216,7 +222,10 @@ class FaultRules:
         return {rule.fault for rule in self.holds}
 
     def now_ns(self) -> int:
-        """Return the time that this node believes. It never goes back."""
+        """Return the machine's clock as the clock faults have changed it.
+
+        It never goes back: if a fault would set it back, it stands still instead.
+        """
         now = self.true_ns()
         if not self.clock_rules:
             return now + self.offset_ns
@@ -235,43 +244,49 @@ class FaultRules:
         A paced message meets a limit of the bandwidth later, in `crossed_at`.
         """
         now = self.true_ns()
-        copies, bit, faults = [Transit(now)], None, set()
+        copies = [Transit(now)]
+        bit = None
+        faults = set()
         for rule in self.links.get(peer, ()):
             if not rule.applies_to(kind, now):
                 continue
             draws = self._draws[rule.fault]
-            if draws.below(100) >= rule.odds or not (copies or rule.effect == "cut"):
+            if draws.below(100) >= rule.odds:
                 continue
+            if not copies and rule.effect != "cut":
+                continue  # an earlier rule has dropped the message, and only a cut still counts it
             self._count(rule)
             faults.add(rule.fault)
             if rule.effect == "corrupt":
                 bit = draws.below(8 * size)
             elif not (is_paced and rule.effect == "bandwidth"):
-                copies = [new for one in copies for new in self._moved(rule, one, peer, size)]
+                copies = [new for copy in copies for new in self._moved(rule, copy, peer, size)]
                 del copies[_COPIES_MAX:]
-        return Fate([self.leaves_at(one) for one in copies], bit, faults, copies)
+        return Fate([self.leaves_at(copy) for copy in copies], bit, faults, copies)
 
     def leaves_at(self, transit: Transit) -> int:
         """Return when a message leaves, without the waits of faults that have ended."""
         at_ns, by_ns = transit.sent_ns, 0
         for wait in transit.waits:
             if wait.fault in self._draws:
-                at_ns, by_ns = max(at_ns, wait.until_ns), by_ns + wait.by_ns
+                at_ns = max(at_ns, wait.until_ns)
+                by_ns += wait.by_ns
         return at_ns + by_ns
 
     def late_cuts(self, peer: int, kind: str, transit: Transit) -> set[int]:
         """Return the cuts that began while a fault kept a message, and count them. They drop it as it leaves."""
         if not transit.waits:
             return set()
-        now, rules = self.true_ns(), self.links.get(peer, ())
-        late = [x for x in rules if x.effect == "cut" and x.from_ns > transit.sent_ns]
+        now = self.true_ns()
+        rules = self.links.get(peer, ())
+        late = [rule for rule in rules if rule.effect == "cut" and rule.from_ns > transit.sent_ns]
         cuts = [rule for rule in late if rule.applies_to(kind, now)]
         for rule in cuts:
             self._count(rule)
         return {rule.fault for rule in cuts}
 
     def is_cut(self, link: Link, kind: str = "") -> bool:
-        """Tell whether any link, also one to this node, drops a type of message now. It counts no strike."""
+        """Tell whether any link, also one to this node, drops a type of message now. It counts no hit."""
         return any(
             link in rule.links and rule.applies_to(kind, self.true_ns()) for rule in self._cuts
         )
@@ -282,7 +297,8 @@ class FaultRules:
 
     def crossed_at(self, peer: int, kind: str, size: int) -> int | None:
         """Return when a piece of a paced message has crossed its link; 0: at once; None: the link is cut."""
-        now, rules = self.true_ns(), self.links.get(peer, ())
+        now = self.true_ns()
+        rules = self.links.get(peer, ())
         if any(rule.effect == "cut" and rule.applies_to(kind, now) for rule in rules):
             return None
         narrow = self._narrowing(peer, kind)
@@ -294,14 +310,16 @@ class FaultRules:
         return Transit(self.true_ns(), waits)
 
     def _narrowing(self, peer: int, kind: str) -> list[Rule]:
+        """Return the rules that limit the bandwidth for a type of message now."""
         now = self.true_ns()
         return [
-            x
-            for x in self.links.get(peer, ())
-            if x.effect == "bandwidth" and x.applies_to(kind, now)
+            rule
+            for rule in self.links.get(peer, ())
+            if rule.effect == "bandwidth" and rule.applies_to(kind, now)
         ]
 
     def _occupy(self, rule: Rule, now: int, peer: int, size: int) -> Wait:
+        """Put `size` bytes into the queue of a bandwidth fault, and return their wait."""
         self._queues[rule.fault, peer].carry(now, size, rule.rate)
         return self._in_turn(rule, peer)
 
@@ -311,7 +329,9 @@ class FaultRules:
 
     def _moved(self, rule: Rule, transit: Transit, peer: int, size: int) -> list[Transit]:
         """Return the copies of a message after a rule."""
-        draws, key, now = self._draws[rule.fault], (rule.fault, peer), transit.sent_ns
+        draws = self._draws[rule.fault]
+        key = (rule.fault, peer)
+        now = transit.sent_ns
         match rule.effect:
             case "jam":
                 wait = Wait(rule.fault, rule.until_ns)

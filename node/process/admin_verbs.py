@@ -103,12 +103,14 @@ class AdminVerbs:
         self.channel = AdminChannel(socket, verbs)
 
     def _traces(self, args: Mapping[str, Any], now: int) -> object:
+        """Trace one write in `stride` from now on, and return the traces that have ended."""
         stride = args.get("stride")
         if type(stride) is not int or stride < 0:
             raise AdminError("traces: `stride` must be an integer from 0")
         return self._node.meter.tracer.take(stride, now)
 
     def _put(self, args: Mapping[str, Any], _: int) -> object:
+        """Search a part of a group's log for the entries of one put."""
         try:
             query = msgspec.convert(args, PutQuery)
         except msgspec.ValidationError as error:
@@ -120,6 +122,7 @@ class AdminVerbs:
         return self._with_effects(args.get("group"))[1].packed()
 
     def _with_effects(self, number: object) -> tuple[GroupRuntime, Effects]:
+        """Return a group of keys, and the record of what its newest entries did. Raises `AdminError`."""
         group = self._node.groups.get(GroupId(number)) if type(number) is int else None
         if group is None or not isinstance(group.machine, KeyValueMachine):
             raise AdminError("expected the number of a group")
@@ -170,6 +173,7 @@ class AdminVerbs:
         return True
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
+        """Set, heal or show a disk fault."""
         try:
             return self._disk.apply(args, self._store.log)
         except FaultError as error:
@@ -257,6 +261,7 @@ def _numbers(value: object, needed: str) -> tuple[int, ...]:
 
 
 def _voters(args: Mapping[str, Any], verb: str, key: str = "voters") -> tuple[NodeId, ...]:
+    """Return the valid, sorted node numbers in the argument `key`. Raises `AdminError`."""
     voters = _numbers(args.get(key), f"{verb}: a list of node numbers")
     try:
         check_members(voters)

@@ -20,7 +20,7 @@ from wal import Log
 from wal.common.quantities import SECOND
 
 SHRINK_NS: Final = 2 * SECOND
-"""How long the disk is full before each look at the engines' files."""
+"""How long the disk is full before each check of the engines' files."""
 BLOCKED_NS: Final = 10 * SECOND
 """How long writes wait for space. Within this time, every node has retried its snapshot."""
 
@@ -38,7 +38,8 @@ class DiskFullRecovery:
     def check(self, now: int) -> None:
         """Shrink the engines or set `needs_restart`, if it is time. Raises `EngineError`."""
         node = self._node
-        if not (self._restart_at and any(map(is_blocked, (self._log, self._dlog.log)))):
+        is_first_check = not self._restart_at
+        if is_first_check or not any(map(is_blocked, (self._log, self._dlog.log))):
             self._restart_at = now + BLOCKED_NS
         if not node.table.disk_full:
             self._shrink_at = now + SHRINK_NS

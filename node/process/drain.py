@@ -56,11 +56,12 @@ class Drain:
         trip_ns = max(
             (node.detector.round_trip(peer, now) or 0 for peer in node.detector.peers), default=0
         )
-        self._patience_ns = DRAIN_NS_MAX + _ROUND_TRIPS * trip_ns
-        self._moved_at, self._until = now, now + _TOTAL_NS_MAX
+        self._timeout_ns = DRAIN_NS_MAX + _ROUND_TRIPS * trip_ns
+        self._moved_at = now
+        self._until = now + _TOTAL_NS_MAX
         if hardware:
             queued = sum(group.core.uncommitted_bytes for group in node.groups.values())
-            self._patience_ns += 2 * hardware_allowance_ns(
+            self._timeout_ns += 2 * hardware_allowance_ns(
                 hardware, len(node.detector.peers), queued
             )
             self._until += EMULATED_DRAIN_NS_MAX
@@ -74,7 +75,7 @@ class Drain:
         which one. A group without a quorum of other live nodes is not waited for: nobody can lead it. This
         is the normal case if the whole cluster stops.
         """
-        if now >= min(self._until, self._moved_at + self._patience_ns):
+        if now >= min(self._until, self._moved_at + self._timeout_ns):
             return True
         alive = self._node.detector.alive(now)
         for number, group in self._node.groups.items():
@@ -84,6 +85,7 @@ class Drain:
         return not any(self._needs_leader(group, alive) for group in self._led.values())
 
     def _needs_leader(self, group: GroupRuntime, alive: Collection[NodeId]) -> bool:
+        """Tell whether a group has no other leader yet, but enough live nodes to elect one."""
         core = group.core
         is_led = core.leader not in (NO_NODE, core.config.node)
         return not is_led and is_quorum(core.membership, alive)

@@ -153,8 +153,10 @@ class _StopSignals:
             process.stop.request()
 
     def ignore(self) -> None:
-        """At its exit, Python removes the handlers. A further signal would then kill the process."""
-        for number in _STOP_SIGNALS if self.process is not None else ():
+        """Ignore further stop signals. Python removes the handlers at its exit, and a signal would then kill the process."""
+        if self.process is None:
+            return
+        for number in _STOP_SIGNALS:
             signal.signal(number, signal.SIG_IGN)
 
     def _receive(self, *_: object) -> None:
@@ -332,11 +334,12 @@ def _count_start(path: Path, start_count: int) -> None:
 
 
 def _report_recovery(recovered: Recovered) -> None:
+    """Log what the start found in the log."""
     if recovered.torn is not None:
         torn = recovered.torn
         say(
             f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"
-            f" {torn.position & 4294967295} ({torn.reason}); it held no synced data"
+            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); it held no synced data"
         )
     if not recovered.number:
         say(f"first start: began a new, empty log; pid {os.getpid()}")

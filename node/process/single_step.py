@@ -17,7 +17,7 @@ from node.transport.faulty import FaultyLinks
 
 
 class SingleStep:
-    """Main thread, between turns."""
+    """Holds and advances the timers of all groups. Main thread, between turns."""
 
     def __init__(self, node: MultiRaft, links: FaultyLinks, clock: Clock) -> None:
         self._node = node
@@ -79,7 +79,10 @@ class SingleStep:
         return [group for group in self._node.groups.values() if group.core.is_held]
 
     def _advance(self, by_ns: int) -> str:
-        """Let time pass for the timers alone. A promise runs out in true time, and `tick` waits for it."""
+        """Move the held timers on by `by_ns`, run those that expire, and return what the node does.
+
+        The clock does not move. So a promise to a leader still runs out in true time, and `tick` waits for it.
+        """
         groups, outcome = self._held(), ""
         now = self.held_at or 0
         for group in reversed(groups):

@@ -72,10 +72,12 @@ class Tuner:
             self._place_records()
 
     def _place_records(self) -> None:
+        """Tell the distributed log in which regions the nodes are."""
         if isinstance(self.node.service, Dlog):
             self.node.service.use_regions(self.config.hardware)
 
     def _follow_network(self) -> None:
+        """Give the NIC its rates, and the failure detector the distances to the peers."""
         if self.nic is not None:
             self.nic.follow(hardware := self.config.hardware)
             distance_ns = partial(hardware.one_way_ns, self.config.node)
@@ -84,6 +86,7 @@ class Tuner:
             )
 
     def _configure_cores(self) -> None:
+        """Give the groups their timers and rules, and the links the latency of the tempo."""
         config = self.config
         tempo = cast("Tempo", config.tempo or ("slow" if config.slow else "fast"))
         fast, slow = config.timers_at(slow=False), config.timers_at(slow=True)
@@ -128,7 +131,9 @@ class Tuner:
                     self._flushes = flushes
         except (ConfigError, ValueError, WalError) as error:
             raise AdminError(f"tune: {error}") from None
-        before, self.config, self.dlog.policy = self.config, config, policy
+        before = self.config
+        self.config = config
+        self.dlog.policy = policy
         if _of_cores(config) != _of_cores(before):
             self._configure_cores()
         if config.kept_bytes != before.kept_bytes:
@@ -144,7 +149,10 @@ class Tuner:
         return policy.commit == "buffered" or self._has_synced()
 
     def _has_synced(self) -> bool:
-        """A record may also need a new copy, because a node that had one has lost its power."""
+        """Tell whether all acknowledged writes are durable, and request the syncs of records that are not.
+
+        A record may also need a new copy, because a node that had one has lost its power.
+        """
         service = self.node.service
         sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()
         pending = [x for x in sequencers if not x.syncs.has(x.released)]

@@ -31,8 +31,12 @@ class Upkeep:
         self._config, self._node = config, node
         self._snapshots, self._filesystem = snapshots, filesystem
         self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
-        self._sockets_at = self._tell_at = self._stalls_told = self._failed_told = 0
-        self._fetch_told = self._damage_told = ""
+        self._sockets_at = 0
+        self._tell_at = 0
+        self._stalls_told = 0
+        self._failed_told = 0
+        self._fetch_told = ""
+        self._damage_told = ""
 
     @cached_property
     def _socket_paths(self) -> list[Path]:
@@ -46,7 +50,7 @@ class Upkeep:
 
     def check(self, now: int) -> None:
         """Run all checks. A busy node calls this ten times a second."""
-        self._look_at_snapshot()
+        self._check_snapshot()
         self._tell_stalls(now)
         self._tell_failed_snapshots()
         self._tell_failed_fetch()
@@ -55,11 +59,12 @@ class Upkeep:
         """Return a socket whose file was removed. If the node's configuration is gone too, the supervisor ends it."""
         if now < self._sockets_at:
             return None
-        self._sockets_at, config = now + _TELL_NS, self._config
+        self._sockets_at = now + _TELL_NS
+        config = self._config
         lost = next(filterfalse(has_socket, self._socket_paths), None)
         return lost if lost and (config.run_dir / f"n{config.node}.json").exists() else None
 
-    def _look_at_snapshot(self) -> None:
+    def _check_snapshot(self) -> None:
         """Check that the snapshot of one group still exists. The next call checks the next group.
 
         Without its snapshot a node cannot start again. The state is still in memory, so the
@@ -73,7 +78,7 @@ class Upkeep:
                 self._filesystem.mkdirs(str(directory))
             except OSError:
                 return  # the disk is full; the next call tries again
-        number = next(each for each in self._groups_in_turn if each in self._node.groups)
+        number = next(number for number in self._groups_in_turn if number in self._node.groups)
         group = self._node.groups[number]
         if not group.snapshot_index or self._snapshots.holds(number, group.snapshot_index):
             return

@@ -81,7 +81,6 @@ def _assemble_parts(
     member = member_of(config, me.incarnation)
     node: MultiRaft = assemble(member, stored_groups(start.recovered), ports)
     node.meter.clock = time.monotonic_ns
-    node.table.limit_batches(config.wal.writes_per_sync)
     storage.store.tracer = node.meter.tracer
     transport.tracer = node.meter.tracer
     transport.paced.lag_ns = lambda: node.detector.stalls.lag_p99_ns

@@ -2,7 +2,7 @@
 
 Theory of operation
 -------------------
-A return begins with the process. A later one begins if the node learns after an absence that it lacks committed
+A catch-up begins with the process. A later one begins if the node learns after an absence that it lacks committed
 entries: from the first Append after a silence, or from any message just after a freeze. An offered snapshot always
 begins one. A follower that merely trails under load was not absent.
 
@@ -43,14 +43,14 @@ PUBLISH_NS: Final = 100 * MS
 
 @dataclass(slots=True)
 class _Group:
-    """One group during a return."""
+    """One group during a catch-up."""
 
     runtime: GroupRuntime
     own: int
     """Entries up to this index come from the node's own WAL."""
     entries: int
     bytes: int
-    """Both are the runtime's counters at the last look."""
+    """Both are the runtime's counters at the last check."""
     named: tuple[int, int] = (0, 0)
     """The newest term and commit index that a leader has sent."""
     goal: int = 0
@@ -60,12 +60,13 @@ class _Group:
 
     @property
     def commit(self) -> int:
+        """The highest commit index known, from the core or from a message of the current leader."""
         core = self.runtime.core
         return max(core.commit, self.named[1] if self.named[0] >= core.term else 0)
 
     @property
     def done(self) -> int:
-        """A node with a slow disk applies entries long before it has stored them."""
+        """The index that is both stored and applied. With a slow disk, applying comes first."""
         return min(self.runtime.applied, self.runtime.core.durable_index)
 
     @property
@@ -76,18 +77,21 @@ class _Group:
         return bool(core.leader) and is_current
 
     def note_conflicts(self, append: Append) -> None:
-        """Entries that the leader replaces are fetched, not replayed."""
-        for batch in append.batches if append.prev_index < self.own else ():
-            meta, core = batch.meta if isinstance(batch, Batch) else batch, self.runtime.core
+        """Lower `own` to below the entries that an Append replaces. Those count as fetched, not as replayed."""
+        if append.prev_index >= self.own:
+            return
+        core = self.runtime.core
+        for batch in append.batches:
+            meta = batch.meta if isinstance(batch, Batch) else batch
             if meta.base_index > core.commit and not core.log.matches(meta.last_index, meta.term):
                 self.own = min(self.own, meta.base_index - 1)
 
 
 class CatchUpMeter:
-    """The returns of one process."""
+    """The catch-ups of one process."""
 
     def __init__(self, clock: Callable[[], int], path: Path | None = None) -> None:
-        """Begin the first return. `clock` is the machine's. `path` gets the report until `started`."""
+        """Begin the first catch-up. `clock` is the machine's. `path` gets the report until `started`."""
         self.check_at = 0
         """`before_turn` is needed only from this time on, so a node in step seldom pays for it."""
         self._clock, self._path = clock, path
@@ -96,6 +100,7 @@ class CatchUpMeter:
         self._begin(self._appended_at, catch_up.STARTING)
 
     def _begin(self, now: int, phase: str) -> None:
+        """Begin a catch-up in `phase`, with all counters at zero."""
         self.is_open = True
         """Whether `after_turn` is needed."""
         self._number += 1
@@ -109,7 +114,7 @@ class CatchUpMeter:
         self._final: ReturnSnapshot | None = None
 
     def report(self) -> ReturnSnapshot:
-        """Return the present return, or else the last one."""
+        """Return the present catch-up, or else the last one."""
         if self._final is not None:
             return self._final
         if self.is_open:
@@ -130,6 +135,7 @@ class CatchUpMeter:
         return self._final
 
     def _charge(self) -> None:
+        """Add the time since the last call to the present phase."""
         now = self._clock()
         self._ns[self._phase] += now - self._charged_at
         self._charged_at = now
@@ -173,10 +179,10 @@ class CatchUpMeter:
     # ---- turns -------------------------------------------------------------------------------
 
     def before_turn(self, node: MultiRaft, messages: Sequence[Message], late_ns: int) -> None:
-        """Look at the messages of a turn that is `late_ns` late."""
+        """Begin a catch-up if the messages of a turn show missing entries. The turn is `late_ns` late."""
         now = self._clock()
         if late_ns > ABSENT_NS and not self.is_open:
-            self.report()  # the last return is final
+            self.report()  # the last catch-up is final
             self._thawed_until = now + ABSENT_NS
         if not self.is_open and self._shows_lack(node, messages, now):
             if self._final is None and now < self._thawed_until:
@@ -192,8 +198,10 @@ class CatchUpMeter:
             self._take(node, messages)
 
     def _shows_lack(self, node: MultiRaft, messages: Sequence[Message], now: int) -> bool:
-        is_thawed, was_silent = now < self._thawed_until, now - self._appended_at > ABSENT_NS
-        # Under load a few entries are always missing. They must not prolong a return.
+        """Tell whether the node lacks committed entries after an absence, or needs a snapshot."""
+        is_thawed = now < self._thawed_until
+        was_silent = now - self._appended_at > ABSENT_NS
+        # Under load a few entries are always missing. They must not prolong a catch-up.
         slack = self._entries.total() // 10 if is_thawed and self._final is None else 0
         for message in messages:
             if not isinstance(message, Append | Heartbeat | SnapshotOffer):
@@ -204,7 +212,8 @@ class CatchUpMeter:
                 if message.index > group.core.commit:
                     return True
             elif is_thawed or (was_silent and isinstance(message, Append)):
-                was_silent, log = False, group.core.log
+                was_silent = False  # only the first Append after a silence counts
+                log = group.core.log
                 held = log.last_index if log.last_term == message.term else group.core.commit
                 is_in_step = isinstance(message, Append) and (
                     message.commit <= message.prev_index
@@ -215,6 +224,7 @@ class CatchUpMeter:
         return node.snapshot_transfer is not None and node.snapshot_transfer.fetch is not None
 
     def _take(self, node: MultiRaft, messages: Sequence[Message]) -> None:
+        """Note each group's newest commit index and offered snapshot, from its leader's messages."""
         for number in node.groups.keys() - self._groups.keys():
             new = node.groups[number]
             own = new.core.log.last_index
@@ -233,23 +243,27 @@ class CatchUpMeter:
                     group.offered = message.index
 
     def after_turn(self, node: MultiRaft) -> None:
-        """Count what the turn has done, and enter the next phase or end the return."""
+        """Count what the turn has done, and enter the next phase or end the catch-up."""
         self._count_entries()
         fetch = self._count_snapshots(node)
         groups = self._groups.values()
-        if any(x.runtime.applied < x.runtime.snapshot_index for x in groups):
+        if any(group.runtime.applied < group.runtime.snapshot_index for group in groups):
             is_begun = self._phase == catch_up.LOADING_SNAPSHOT
             self.enter(catch_up.LOADING_SNAPSHOT, self._share if is_begun else 0)
         elif fetch is not None:
             self.enter(catch_up.FETCHING_SNAPSHOT, fetch.got / max(1, fetch.size))
         elif left := sum(
-            max(0, min(x.own, x.runtime.core.commit) - x.runtime.applied) for x in groups
+            max(0, min(group.own, group.runtime.core.commit) - group.runtime.applied)
+            for group in groups
         ):
             self._enter_with(catch_up.REPLAYING_WAL, left)
-        elif any(x.offered > x.runtime.core.commit and x.runtime.core.leader for x in groups):
+        elif any(
+            group.offered > group.runtime.core.commit and group.runtime.core.leader
+            for group in groups
+        ):
             self.enter(catch_up.WAITING_FOR_SNAPSHOT)
         else:
-            left = sum(x.commit - x.done for x in groups if x.runtime.core.leader)
+            left = sum(group.commit - group.done for group in groups if group.runtime.core.leader)
             is_led = all(self._groups[number].is_led for number in range(node.key_groups))
             if is_led and (not left or self._ends_last_round()):
                 self.enter(self._phase, 1)
@@ -260,10 +274,11 @@ class CatchUpMeter:
                 self.enter(catch_up.WAITING)
 
     def _enter_with(self, phase: str, entries_left: int) -> None:
+        """Enter a phase whose progress is counted in entries."""
         self.enter(phase, self._entries[phase] / (self._entries[phase] + entries_left))
 
     def _count_entries(self) -> None:
-        """A turn that has applied entries belongs to their phase."""
+        """Count the newly applied entries as fetched or replayed, and charge the turn to the larger part."""
         for group in self._groups.values():
             runtime = group.runtime
             if not (count := runtime.applier.entries - group.entries):
@@ -282,7 +297,8 @@ class CatchUpMeter:
 
     def _count_snapshots(self, node: MultiRaft) -> Fetch | None:
         """Return the snapshot that is on its way. One that was given up does not count."""
-        last, fetch = self._fetch, node.snapshot_transfer.fetch if node.snapshot_transfer else None
+        last = self._fetch
+        fetch = node.snapshot_transfer.fetch if node.snapshot_transfer else None
         if last and last is not fetch and last.sink.done and last.sink.done.error is None:
             self._snapshots += 1
             self._fetched_bytes += last.size
@@ -291,9 +307,11 @@ class CatchUpMeter:
         return fetch
 
     def _ends_last_round(self) -> bool:
-        if any(x.done < min(x.goal, x.commit) for x in self._groups.values()):
+        """Begin the next round if every group has reached its goal. Tell whether the catch-up may end with that."""
+        if any(group.done < min(group.goal, group.commit) for group in self._groups.values()):
             return False
-        began_at, self._round_at = self._round_at, self._clock()
+        began_at = self._round_at
+        self._round_at = self._clock()
         self._rounds += 1
         for group in self._groups.values():
             group.goal = group.commit

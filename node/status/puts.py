@@ -78,8 +78,10 @@ class PutAnswer(msgspec.Struct, frozen=True):
 
 def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Effects) -> PutAnswer:
     """Search a part of a group's log."""
-    core, copies = group.core, list[Copy]()
-    end = start = max(query.start, core.log.start.index + 1)
+    core = group.core
+    copies: list[Copy] = []
+    start = max(query.start, core.log.start.index + 1)
+    end = start
     has_gap = start > query.start
     for meta in _batches(group, start):
         try:
@@ -105,6 +107,7 @@ def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Eff
 
 
 def _batches(group: GroupRuntime, start: int) -> Iterator[BatchMeta]:
+    """Yield the batches from the one that contains `start`, up to the limits of one answer."""
     log, entries = group.core.log, 0
     if (first := log.batch_of(start)) is not None:
         for meta in log.batches_from(first.base_index, BYTES_MAX, BATCHES_MAX):

@@ -116,7 +116,9 @@ class MessageTrace:
         self._check()
 
     def _check(self) -> None:
-        self.watched = self.remarks.watched = self._always or self._true_ns() < self._watched_until
+        """Update `watched`, because the reader's lease may have begun or ended."""
+        self.watched = self._always or self._true_ns() < self._watched_until
+        self.remarks.watched = self.watched
 
     # ---- notes -----------------------------------------------------------------------------
 
@@ -153,10 +155,19 @@ class MessageTrace:
         if len(self._notes) < NOTES_MAX:
             known = self._reasons.get(id(message))
             note = Note(
-                "sent", self._true_ns(), self._number, kind_of(message), message.to,
-                _group_of(message), fields_of(message), known.reason if known else "",
-                state, tuple(sorted(faults)), why, duplicate,
-            )  # fmt: skip
+                "sent",
+                self._true_ns(),
+                number=self._number,
+                kind=kind_of(message),
+                peer=message.to,
+                group=_group_of(message),
+                fields=fields_of(message),
+                reason=known.reason if known else "",
+                state=state,
+                faults=tuple(sorted(faults)),
+                why=why,
+                duplicate=duplicate,
+            )
             self._notes.append(note)
         return self._number
 
@@ -185,7 +196,8 @@ class MessageTrace:
             return 0
         number = 0
         if what == "sent":
-            number = self._number = self._number + 1
+            self._number += 1
+            number = self._number
         self._notes.append(Note(what, self._true_ns(), number, kind, peer, None, fields))
         return number
 
@@ -218,7 +230,7 @@ class MessageTrace:
                 self.did(remark.kind, remark.group, remark.fields, remark.reason)
 
     def _has_room(self, *, rare: bool) -> bool:
-        """Tell whether a note fits, and count it if it does not. Either is reported in time."""
+        """Schedule the report for a new note, and tell whether the note fits. If not, count it in a gap."""
         if rare:
             self.next_ns = min(self.next_ns, self._rested_ns)
         elif self.next_ns == FOREVER:
@@ -231,6 +243,7 @@ class MessageTrace:
         return False
 
     def _note_gap(self, count: int) -> None:
+        """Record that `count` notes are missing. Adjacent gaps become one."""
         if self._notes and self._notes[-1].what == "gap":
             last = self._notes.pop()
             self._notes.append(Note("gap", last.at_ns, last.number + count))
@@ -294,7 +307,8 @@ def kind_of(message: Message) -> str:
 
 def excerpt(text: bytes) -> str:
     """Return the beginning of a guest's JSON."""
-    return text[:EXCERPT_BYTES].decode(errors="ignore") + "…" * (len(text) > EXCERPT_BYTES)
+    beginning = text[:EXCERPT_BYTES].decode(errors="ignore")
+    return f"{beginning}…" if len(text) > EXCERPT_BYTES else beginning
 
 
 def _group_of(message: Message) -> int | None:

@@ -118,7 +118,9 @@ class WriteTracer:
 
     def take(self, stride: int, now: int) -> object:
         """Trace one write in `stride` from now on, and return the traces that have ended since the last call."""
-        done, self._done, self.stride = self._done, [], stride
+        done = self._done
+        self._done = []
+        self.stride = stride
         self.open = tuple(x for x in self.open if now < x.trace.queued + OPEN_NS_MAX)
         return msgspec.to_builtins(done, str_keys=True)
 
@@ -130,69 +132,71 @@ class WriteTracer:
         *,
         gathers: bool,
     ) -> None:
-        """The log gets a batch (group, term, first and last index) as its request `number`."""
+        """Begin the traces of a batch (group, term, first and last index) that the log gets as request `number`."""
         group, term, first, last = batch
         now, stride = self._clock(), self.stride
-        for index in range(first + -first % stride, last + 1, stride)[: OPEN_MAX - len(self.open)]:
+        first_sampled = first + -first % stride  # the next multiple of the stride
+        sampled = range(first_sampled, last + 1, stride)
+        for index in sampled[: OPEN_MAX - len(self.open)]:
             trace = Trace(group, index, term, self._received, now, now, gathers)
             self.open += (_Open(trace, number, syncs),)
 
     def stored(self, number: int, syncs: tuple[int, int]) -> None:
         """The log has completed its requests up to `number`. `syncs` are its totals. The log's thread."""
         now = self._clock()
-        for one in self.open:
-            trace = one.trace
-            if number < one.number:
-                trace.disk_free, one.syncs = now, syncs
+        for traced in self.open:
+            trace = traced.trace
+            if number < traced.number:
+                trace.disk_free, traced.syncs = now, syncs
             elif not trace.stored:
                 # A request with several batches may need a sync for each. Only one is this entry's own.
-                count, took_ns = syncs[0] - one.syncs[0], syncs[1] - one.syncs[1]
+                count, took_ns = syncs[0] - traced.syncs[0], syncs[1] - traced.syncs[1]
                 trace.fsync_ns = took_ns // max(1, count)
                 trace.disk_free = min(now, trace.disk_free + took_ns - trace.fsync_ns)
                 trace.stored = now
 
     def received(self, messages: Iterable[Message]) -> None:
-        """The transport has read messages."""
+        """Note when messages were read, and which traced entries a follower has confirmed with them."""
         self._received = now = self._clock()
-        for one in self.open:
-            trace = one.trace
+        for traced in self.open:
+            trace = traced.trace
             for message in messages:
                 hop = trace.hops.get(message.sender)
                 if hop and not hop.answered and _confirms(message, trace):
                     hop.answered = now
 
     def handed(self, messages: Iterable[Message]) -> None:
-        """The transport gets messages to send."""
+        """Begin a hop for each message that carries or confirms a traced entry. The transport has just got them."""
         now = self._clock()
-        for one in self.open:
-            trace = one.trace
+        for traced in self.open:
+            trace = traced.trace
             for message in messages:
                 if (is_append := _carries(message, trace)) or _confirms(message, trace):
                     if hop := trace.hops.get(message.to):  # only a fault loses a local message
                         hop.is_far |= hop.was_delayed or not hop.left
                     else:
-                        trace.hops[message.to] = Hop(now, has_waited=is_append and one.sends > 0)
-            one.sends += 1
+                        trace.hops[message.to] = Hop(now, has_waited=is_append and traced.sends > 0)
+            traced.sends += 1
 
     def left(self, message: Message, *, is_far: bool, was_delayed: bool = False) -> None:
         """A message goes into its socket. A follower's reply ends its trace."""
         ended = []
-        for one in self.open:
-            hop = one.trace.hops.get(message.to)
+        for traced in self.open:
+            hop = traced.trace.hops.get(message.to)
             if hop is None or hop.left:
                 continue
-            if (is_reply := _confirms(message, one.trace)) or _carries(message, one.trace):
+            if (is_reply := _confirms(message, traced.trace)) or _carries(message, traced.trace):
                 hop.left, hop.is_far = self._clock(), hop.is_far or is_far
                 hop.was_delayed = was_delayed
                 if is_reply:
-                    ended.append(one)
+                    ended.append(traced)
         if ended:
             self._end(ended)
 
     def applied(self, batch: Applied) -> None:
         """Find the request of each traced entry in a leader's batch. The leader's own entries have none."""
-        for one in self.open:
-            trace = one.trace
+        for traced in self.open:
+            trace = traced.trace
             place = trace.index - batch.base
             if trace.group != batch.group or not 0 <= place < len(batch.outcomes):
                 continue
@@ -201,32 +205,34 @@ class WriteTracer:
             trace.needs_own_copy = batch.needs_own_copy
             for client, request_id, entries, arrived_ns in batch.askers:
                 if place < entries:
-                    one.client, trace.request_id, trace.arrived = client, request_id, arrived_ns
+                    traced.client, trace.request_id, trace.arrived = client, request_id, arrived_ns
                     break
                 place -= entries
             else:
-                self.open = tuple(x for x in self.open if x is not one)
+                self.open = tuple(x for x in self.open if x is not traced)
 
     def replied(self, client: bytes, request_id: int) -> None:
         """The leader sends the reply to a request, which ends the traces of its entries."""
         ended = []
-        for one in self.open:
-            if one.trace.request_id == request_id and one.client == client:
-                one.trace.replied = self._clock()
-                ended.append(one)
+        for traced in self.open:
+            if traced.trace.request_id == request_id and traced.client == client:
+                traced.trace.replied = self._clock()
+                ended.append(traced)
         if ended:
             self._end(ended)
 
     def _end(self, ended: list[_Open]) -> None:
+        """Keep finished traces for the supervisor. Stop tracing if it no longer collects them."""
         self.open = tuple(filterfalse(set(ended).__contains__, self.open))
-        for one in ended:
+        for traced in ended:
             if len(self._done) < DONE_MAX:
-                self._done.append(one.trace)
+                self._done.append(traced.trace)
             else:
                 self.stride = 0
 
 
 def _carries(message: Message, trace: Trace) -> bool:
+    """Tell whether a message is an Append that contains the traced entry."""
     if type(message) is not Append or message.group != trace.group or not message.batches:
         return False
     last = message.batches[-1]
@@ -235,6 +241,7 @@ def _carries(message: Message, trace: Trace) -> bool:
 
 
 def _confirms(message: Message, trace: Trace) -> bool:
+    """Tell whether a message is a follower's acknowledgement of the traced entry."""
     if type(message) is not AppendReply:
         return False
     return message.ok and message.group == trace.group and message.index >= trace.index

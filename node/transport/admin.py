@@ -4,7 +4,7 @@
     reply     msgpack [1, request_id, ok, payload]       ok: bool; not ok: payload is a text
 
 Any request may have the argument `until_ns`: the time on the receiver's monotonic clock at which its sender gives
-up. A receiver that reads it later refuses it. So a request that has timed out cannot strike when a frozen process
+up. A receiver that reads it later refuses it. So a request that has timed out cannot take effect when a frozen process
 runs again. The receiver's verbs never see this argument.
 
 `status` with an `interval_ns` is a standing request: the node answers it again and again, at each
@@ -17,7 +17,7 @@ Lamport).
 `messages {watch_ns}` makes its sender the receiver of the node's notes (`node.tracing.messages`), and asks for the
 frequent ones for that time. The node sends each `Report` when it is due, as a reply with the id 0.
 
-Node side: `AdminChannel` around a ROUTER that `node/process/main` bound and polls. Supervisor side:
+Node side: `AdminChannel` around a ROUTER that `node.process.sockets` bound and polls. Supervisor side:
 `AdminPool`, one DEALER per node, which never blocks: a request to a dead node is refused at once
 (IMMEDIATE), one to a frozen node waits in a bounded queue and its late reply is told apart by
 its request id. The control socket of the supervisor speaks the same two layouts.
@@ -142,6 +142,7 @@ def _packed(document: list[Any]) -> bytes:
 
 
 def _parts(frame: bytes, items_max: int) -> tuple[int, Any, Any]:
+    """Check the envelope of a request or a reply. Return its id and its last two elements. Raises `Malformed`."""
     if len(frame) > MESSAGE_BYTES_MAX:
         raise Malformed(f"{len(frame)} bytes")
     try:
@@ -222,11 +223,9 @@ class AdminChannel:
             message_trace.watch(watch_ns)
             return True
 
-        self._message_trace, self._incarnation, self._verbs["messages"] = (
-            message_trace,
-            incarnation,
-            watch,
-        )
+        self._message_trace = message_trace
+        self._incarnation = incarnation
+        self._verbs["messages"] = watch
 
     def report_notes(self, *, last: bool = False) -> bool:
         """Send the message trace's notes if they are due, and tell whether they were. Call this after every turn.
@@ -238,12 +237,9 @@ class AdminChannel:
             return False
         if not last and time.monotonic_ns() < message_trace.next_ns:
             return False
-        while (
-            message_trace.report(self._incarnation, self._send_report)
-            and last
-            and message_trace.next_ns != FOREVER
-        ):
-            pass
+        is_sent = message_trace.report(self._incarnation, self._send_report)
+        while last and is_sent and message_trace.next_ns != FOREVER:
+            is_sent = message_trace.report(self._incarnation, self._send_report)
         return True
 
     def _send_report(self, report: Report) -> bool:
@@ -252,9 +248,11 @@ class AdminChannel:
     def push(self, now: int) -> bool:
         """Answer the standing request if it is due, and tell whether it was.
 
-        Call this before every turn. `now` is a time after which no message was received.
+        Call this before a turn, at the latest when `next_ns` has come, and before `handle_ready`.
+        `now` is a time after which no message was received.
         """
-        before, self._turned_ns = self._turned_ns, now
+        before = self._turned_ns
+        self._turned_ns = now
         standing = self._standing
         if standing is None:
             return False
@@ -264,7 +262,8 @@ class AdminChannel:
         instant = now // standing.interval_ns * standing.interval_ns
         if instant <= before:
             return False
-        self.uses += standing.interval_ns < _ROUTINE_NS
+        if standing.interval_ns < _ROUTINE_NS:
+            self.uses += 1
         self._answer(standing.client, standing.request, instant)
         return True
 
@@ -293,12 +292,14 @@ class AdminChannel:
             if request.verb == "status" and "interval_ns" in request.args:
                 self._stand(parts[0], request, now)
             else:
-                self.uses += request.verb != "messages" or bool(request.args.get("watch_ns"))
+                is_routine = request.verb == "messages" and not request.args.get("watch_ns")
+                if not is_routine:
+                    self.uses += 1
                 self._answer(parts[0], request, now)
         return REQUESTS_PER_TURN
 
     def _stand(self, client: bytes, request: Request, now: int) -> None:
-        """Replace the standing request. A wrong interval is `Malformed`."""
+        """Replace the standing request. One with a wrong interval is counted as malformed, and ignored."""
         interval = request.args["interval_ns"]
         if type(interval) is not int or interval < INTERVAL_NS_MIN:
             self.malformed += 1
@@ -307,8 +308,10 @@ class AdminChannel:
 
     def _answer(self, client: bytes, request: Request, at_ns: int) -> None:
         answer = self._reply_to(request, at_ns)
-        self.refused += not answer.ok
-        self.dropped += not self._send(client, answer)
+        if not answer.ok:
+            self.refused += 1
+        if not self._send(client, answer):
+            self.dropped += 1
 
     def _send(self, client: bytes, answer: Reply) -> bool:
         reply = encode_reply(answer)
@@ -321,6 +324,7 @@ class AdminChannel:
         return True
 
     def _reply_to(self, request: Request, at_ns: int) -> Reply:
+        """Run the verb of a request, and return its result or the reason for a refusal."""
         if request.has_expired:
             return Reply(request.number, False, TOO_LATE)
         verb = self._verbs.get(request.verb)
@@ -375,7 +379,11 @@ class AdminPool:
 
     def sockets(self) -> Iterable[zmq.Socket[bytes]]:
         """Return the sockets to poll for reading."""
-        return [each for x in self._dialers.values() for each in (x.socket, x.monitor)]
+        return [
+            socket
+            for dialer in self._dialers.values()
+            for socket in (dialer.socket, dialer.monitor)
+        ]
 
     def request(self, node: int, verb: str, args: Mapping[str, Any] | None = None) -> int | None:
         """Send a request; return its number, or None if the node cannot be reached now."""

@@ -46,7 +46,7 @@ def shut_path(path: Path) -> Path:
 
 
 def has_socket(path: Path) -> bool:
-    """Tell whether a guarded socket still has its file. It may be renamed between two looks, so there are three."""
+    """Tell whether a guarded socket still has its file. It may be renamed between two checks, so there are three."""
     return path.exists() or shut_path(path).exists() or path.exists()
 
 
@@ -78,7 +78,7 @@ class Admission:
         """
         self._tell, self._own = tell, own
         self._limit = raise_descriptor_limit()
-        self._doors = [
+        self._listeners = [
             _Listener(socket, _monitor_of(context, socket, path), path, share)
             for socket, path, share in sockets
         ]
@@ -88,52 +88,64 @@ class Admission:
 
     def close(self) -> None:
         """End the thread. Call this on the thread that owns the sockets, before it closes them."""
-        for listener in self._doors:
+        for listener in self._listeners:
             listener.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
         self._end()
         self._thread.join()
-        for listener in self._doors:
+        for listener in self._listeners:
             listener.monitor.close()
             if listener.shut:
-                self._turn(listener)
+                self._toggle(listener)
         self._end.close()
 
     # --- the thread -------------------------------------------------------------------
 
     def _run(self) -> None:
+        """Check the descriptors after each accepted connection, and regularly while a socket is closed."""
         poller = zmq.Poller()
         poller.register(self._end.fd, zmq.POLLIN)
-        for listener in self._doors:
+        for listener in self._listeners:
             poller.register(listener.monitor, zmq.POLLIN)
         while True:
-            shut = any(listener.shut for listener in self._doors)
+            shut = any(listener.shut for listener in self._listeners)
             ready = dict(poller.poll(POLL_AGAIN_MS if shut else None))
             if self._end.fd in ready:
                 return
             self._check()
-            for listener in self._doors:
+            for listener in self._listeners:
                 if listener.monitor in ready:
                     _drain(listener.monitor)
 
     def _check(self) -> None:
         """Close or open each socket, depending on the descriptors in use."""
         used = descriptors_in_use(self._limit)
-        for listener in self._doors:
-            most, spare = int(self._limit * listener.share), int(NODE_SPARE * listener.share)
-            # There is a gap between both limits, so that a socket does not close and open all the time.
-            least = most * 7 // 8
-            if (own := min(self._own(), self._limit - NODE_SPARE)) > 0 and own + spare > most:
-                most, least = own + spare, own + spare * 7 // 8
-            if used >= most if not listener.shut else used < least:
-                self._turn(listener)
-                change = (
-                    "accepts no new connections" if listener.shut else "accepts connections again"
-                )
-                self._tell(
-                    f"{listener.path.name} {change}: {used} of {self._limit} descriptors in use"
-                )
+        for listener in self._listeners:
+            shut_at, open_below = self._thresholds(listener.share)
+            if listener.shut and used < open_below:
+                change = "accepts connections again"
+            elif not listener.shut and used >= shut_at:
+                change = "accepts no new connections"
+            else:
+                continue
+            self._toggle(listener)
+            self._tell(f"{listener.path.name} {change}: {used} of {self._limit} descriptors in use")
 
-    def _turn(self, listener: _Listener) -> None:
+    def _thresholds(self, share: float) -> tuple[int, int]:
+        """Return the descriptors in use at which a socket closes, and below which it opens again.
+
+        The gap between the two keeps a socket from closing and opening all the time.
+        """
+        allowed = int(self._limit * share)
+        spare = int(NODE_SPARE * share)
+        own = min(self._own(), self._limit - NODE_SPARE)
+        if (
+            own > 0 and own + spare > allowed
+        ):  # under a low limit, the process itself uses up the share
+            return own + spare, own + spare * 7 // 8
+        return allowed, allowed * 7 // 8
+
+    def _toggle(self, listener: _Listener) -> None:
+        """Close a socket for new connections by renaming its file, or give the file its name back."""
         names = listener.path, shut_path(listener.path)
         before, after = reversed(names) if listener.shut else names
         listener.shut = not listener.shut

@@ -1,7 +1,7 @@
 """Sends frames over links that are slow or have a fault. It drops, damages, delays or holds them.
 
 A frame passes up to three stages: a hold, the other faults of its link, and a queue in which it waits for its
-time. So a message that is delivered by hand does not cross a cut. All stages are in the sender's process, and
+time. So a message that is delivered by a person does not cross a cut. All stages are in the sender's process, and
 their frames are lost when it ends.
 """
 
@@ -92,6 +92,7 @@ class FaultyLinks:
         return self.takes_all or peer in self.rules.links
 
     def _note_mode(self) -> None:
+        """Update `takes_all`. While all messages are slow or held, the trace also notes them all."""
         self.takes_all = self.is_holding or self.latency_ns > 0
         self.message_trace.watch_always(always=self.takes_all)
 
@@ -99,23 +100,21 @@ class FaultyLinks:
         """Let every message take this long. Those under way do not take longer, so none is overtaken."""
         self.latency_ns = latency_ns
         self._note_mode()
-        self.queue = sorted(
-            one._replace(at_ns=one.at_ns - one.latency_ns + latency_ns, latency_ns=latency_ns)
-            if one.latency_ns > latency_ns
-            else one
-            for one in self.queue
-        )
+        for place, queued in enumerate(self.queue):
+            if queued.latency_ns > latency_ns:
+                at_ns = queued.at_ns - queued.latency_ns + latency_ns
+                self.queue[place] = queued._replace(at_ns=at_ns, latency_ns=latency_ns)
+        self.queue.sort()
         self.release()
 
     def replace(self, rules: Iterable[Rule]) -> None:
         """Take new rules. A delayed frame no longer waits for the faults that have ended."""
         self.rules.replace(rules)
-        self.queue = sorted(
-            one._replace(at_ns=self.rules.leaves_at(one.transit) + one.latency_ns)
-            if one.faults
-            else one
-            for one in self.queue
-        )
+        for place, queued in enumerate(self.queue):
+            if queued.faults:
+                at_ns = self.rules.leaves_at(queued.transit) + queued.latency_ns
+                self.queue[place] = queued._replace(at_ns=at_ns)
+        self.queue.sort()
         self.follow_hold()
 
     def follow_hold(self) -> None:
@@ -125,7 +124,10 @@ class FaultyLinks:
         self.is_holding = not self.is_holding
         self._note_mode()
         if self.is_holding:
-            self.queue = sorted(x if x.faults else x._replace(at_ns=0) for x in self.queue)
+            # Frames that wait only for the latency become due now, so `release` moves them into the hold.
+            self.queue = sorted(
+                queued if queued.faults else queued._replace(at_ns=0) for queued in self.queue
+            )
         else:
             for label, frame in self._held:
                 self._held.remove(label.number)
@@ -144,7 +146,8 @@ class FaultyLinks:
         """Pass on the frames whose time has come."""
         while self.queue and self.queue[0].at_ns <= self.rules.true_ns():
             queued = heapq.heappop(self.queue)
-            frame, message = queued.frame, queued.frame.message
+            frame = queued.frame
+            message = frame.message
             self._queued_bytes -= frame.size
             if self.is_holding and not frame.is_delivered:
                 self._hold(frame)
@@ -154,7 +157,7 @@ class FaultyLinks:
                 self.message_trace.update(frame.number, "left")
                 self._leave(frame)
 
-    # ---- by hand -----------------------------------------------------------------------------
+    # ---- single-stepping----------------------------------------------------------------------
 
     def held(self) -> list[tuple[Label, bool]]:
         """Return the held messages, and for each whether its receiver can be reached."""
@@ -183,6 +186,7 @@ class FaultyLinks:
     # ---- the stages --------------------------------------------------------------------------
 
     def _hold(self, frame: _Frame, *, duplicate: bool = False) -> None:
+        """Keep a frame until a person delivers or drops it. Drop it now if too many are held."""
         if not self._held.has_room(frame.size):
             self._noted(frame, "dropped", why=_TOO_MANY)
             return
@@ -191,9 +195,11 @@ class FaultyLinks:
         self._held.add(Label(frame.number, to, kind, self.rules.true_ns(), frame.size), frame)
 
     def _route(self, frame: _Frame, latency_ns: int) -> None:
-        """Apply the faults of the frame's link."""
-        message, parts = frame.message, frame.parts
-        size, is_paced = sum(map(len, parts)), self._is_paced(message)
+        """Apply the faults of the frame's link. Then send or queue each copy that they leave."""
+        message = frame.message
+        parts = frame.parts
+        size = sum(map(len, parts))
+        is_paced = self._is_paced(message)
         fate = self.rules.fate(message.to, kind_of(message), size, is_paced=is_paced)
         now = self.rules.true_ns()
         is_lost = not fate.leaves or fate.bit is not None
@@ -203,14 +209,13 @@ class FaultyLinks:
             frame = frame._replace(parts=with_flipped_bit(parts, fate.bit), number=0)
         # TCP hides a duplicate from a server. A relayed request must not arrive twice either: it may have no
         # session, and a receiver that has restarted could not recognize the copy.
-        for copy, at_ns in enumerate(fate.leaves[:1] if type(message) is Relay else fate.leaves):
-            state: State = "delayed" if at_ns > now else "waiting" if latency_ns else "left"
-            if state != "left" and self._queued_bytes >= HELD_BYTES_MAX:
-                state = "dropped"
+        leaves = fate.leaves[:1] if type(message) is Relay else fate.leaves
+        for copy, at_ns in enumerate(leaves):
+            state = self._state_of(is_delayed=at_ns > now, latency_ns=latency_ns)
             own = frame._replace(number=0) if copy else frame
             if not is_lost:
-                why = _TOO_MANY if state == "dropped" else ""
-                own = self._noted(own, state, fate.faults, why=why, duplicate=copy > 0)
+                reason = _TOO_MANY if state == "dropped" else ""
+                own = self._noted(own, state, fate.faults, why=reason, duplicate=copy > 0)
             if state == "left":
                 if not self.is_holding:
                     self.release()  # older frames that are due must not be overtaken
@@ -221,6 +226,14 @@ class FaultyLinks:
                     self.queue, _Queued(at_ns + latency_ns, next(self._order), own, *causes)
                 )
                 self._queued_bytes += own.size
+
+    def _state_of(self, *, is_delayed: bool, latency_ns: int) -> State:
+        """Decide whether a frame leaves at once, waits in the queue, or is dropped because that queue is full."""
+        if not is_delayed and not latency_ns:
+            return "left"
+        if self._queued_bytes >= HELD_BYTES_MAX:
+            return "dropped"
+        return "delayed" if is_delayed else "waiting"
 
     def _leave(self, frame: _Frame) -> None:
         if self._send(frame.message, frame.parts) is False:

@@ -2,13 +2,13 @@
 
 Theory of operation
 -------------------
-Each process of a node is one *life*. Its number is the wall-clock time of its start, in nanoseconds. No file
+Each process of a node is one *incarnation*. Its number is the wall-clock time of its start, in nanoseconds. No file
 holds that number, so a lost file, an older copy of a directory or a restore cannot repeat it. Every frame
 carries the number, and the process counts its read rounds and its calls from it. A process needs far more
-than a nanosecond for each of these, so the next life begins above all numbers of the last one.
+than a nanosecond for each of these, so the next incarnation begins above all numbers of the last one.
 
-A wall clock can be set back, so a later life may have a lower number. Nothing depends on the order for
-long: frames of a lower life are dropped only while the higher one is still heard. Raft is safe with old
+A wall clock can be set back, so a later incarnation may have a lower number. Nothing depends on the order for
+long: frames of a lower incarnation are dropped only while the higher one is still heard. Raft is safe with old
 and repeated frames. Dropping them only keeps a dead process from looking alive.
 """
 
@@ -25,7 +25,7 @@ from node.wire.codec import Sender
 FIRST_INCARNATION: Final = 1
 """No process has a lower number."""
 SUPERSEDED_NS: Final = 1_000_000_000
-"""After this silence of a life, a lower one takes its place. The frames that a dead process left in a
+"""After this silence of an incarnation, a lower one takes its place. The frames that a dead process left in a
 queue are read within a few turns."""
 
 
@@ -39,7 +39,7 @@ class Freshness(Enum):
 
     FRESH = "fresh"
     STALE = "stale"
-    """It is from another life than the current one."""
+    """It is from another incarnation than the current one."""
     REPLAYED = "replayed"
     """It was received before."""
 
@@ -53,14 +53,14 @@ class _Incarnation:
 
 
 class PeerIncarnations:
-    """The current life of each peer. It does no I/O, so the simulator can use it too."""
+    """The current incarnation of each peer. It does no I/O, so the simulator can use it too."""
 
     def __init__(self) -> None:
         """Start without any peer."""
         self.current: dict[NodeId, _Incarnation] = {}
 
     def admit(self, sender: Sender, channel: str, now: int) -> Freshness:
-        """Judge a frame that arrives on `channel` at `now` (ns, monotonic), and remember it if it is fresh.
+        """Classify a frame that arrives on `channel` at `now` (ns, monotonic), and remember it if it is fresh.
 
         A channel keeps the order of its frames, so a frame that is not newer than the last one came twice.
         """
@@ -69,8 +69,9 @@ class PeerIncarnations:
         known = self.current.get(sender.node)
         if known is None or sender.incarnation != known.number:
             if known and sender.incarnation < known.number and now - known.heard_at < SUPERSEDED_NS:
-                return Freshness.STALE
-            known = self.current[sender.node] = _Incarnation(sender.incarnation, now)
+                return Freshness.STALE  # a newer incarnation is still heard
+            known = _Incarnation(sender.incarnation, now)
+            self.current[sender.node] = known
         if sender.number:
             if sender.number <= known.newest[channel]:
                 return Freshness.REPLAYED

@@ -43,6 +43,8 @@ assert 0 not in _NAMES
 
 
 class _Key(NamedTuple):
+    """One flow to or from a peer. `kind` is the number of a bulk message type, or 0 for all other frames."""
+
     peer: NodeId
     kind: int = 0
     group: int = 0
@@ -50,6 +52,8 @@ class _Key(NamedTuple):
 
 @dataclass(slots=True)
 class _Frame:
+    """A frame in the NIC, which calls it when its last byte has passed."""
+
     key: _Key
     channel: PeerChannel
     parts: Sequence[Buffer]
@@ -72,7 +76,9 @@ class MeteredLinks:
         """`send` puts a frame on a socket, if there is one for that peer."""
         self.arrived: deque[tuple[Sequence[Buffer], PeerChannel]] = deque()
         """The frames that have passed the NIC. The caller removes them."""
-        self._nic, self._rules, self._send = nic, rules, send
+        self._nic = nic
+        self._rules = rules
+        self._send = send
         self._waiting: dict[_Key, deque[int]] = {}
         """For each bulk frame in either direction, from when on it is late."""
         self._slow_until: dict[_Key, int] = {}
@@ -95,18 +101,26 @@ class MeteredLinks:
     def is_crossing(self, peer: int, flow: Flow) -> bool:
         """See `node.ports.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
-        now, late_ns = self._nic.clock(), self._waiting.get(key)
-        return bool(late_ns and late_ns[0] < now) or now < self._slow_until.get(key, 0)
+        now = self._nic.clock()
+        late_from = self._waiting.get(key)
+        has_late_frame = late_from is not None and late_from[0] < now
+        return has_late_frame or now < self._slow_until.get(key, 0)
 
     def crossing_appends(self, peer: int) -> set[int]:
         """Return the groups whose Appends to a peer are slow, but move."""
-        now, own = self._nic.clock(), (peer, _NUMBERS[Append])
-        return {x.group for x, until in self._slow_until.items() if x[:2] == own and now < until}
+        now = self._nic.clock()
+        return {
+            key.group
+            for key, until in self._slow_until.items()
+            if key.peer == peer and key.kind == _NUMBERS[Append] and now < until
+        }
 
     def add_unsent(self, unsent: Unsent) -> None:
         """Add the whole bulk frames that have not passed our NIC."""
-        for one in self._nic.sent.queued():
-            if type(frame := one.content) is _Frame and (key := frame.key).kind:
+        for transfer in self._nic.sent.queued():
+            frame = transfer.content
+            if type(frame) is _Frame and frame.key.kind:
+                key = frame.key
                 unsent.sizes[key.peer, (MESSAGE_TYPES[key.kind], key.group)] += frame.size
 
     def forget(self, peer: NodeId) -> None:
@@ -118,7 +132,8 @@ class MeteredLinks:
         self, channel: PeerChannel, peer: NodeId, parts: Sequence[Buffer], message: Message | None
     ) -> bool:
         """Queue a frame. `message` is its content, if that is one whole message. False: it is dropped."""
-        nic, key = self._nic, _Key(peer)
+        nic = self._nic
+        key = _Key(peer)
         if isinstance(message, Bulk):
             key = _Key(peer, _NUMBERS[type(message)], message.group)
             if type(message) is Append:
@@ -132,7 +147,8 @@ class MeteredLinks:
     def receive(self, channel: PeerChannel, stamped: Sequence[Buffer]) -> None:
         """Take a frame or a notice. Raises `WireError`."""
         peer, kind, group, took_ns = STAMP.unpack(stamped[1])
-        parts, now = stamped[2:], self._nic.clock()
+        parts = stamped[2:]
+        now = self._nic.clock()
         if kind == _NOTICE:
             if len(parts) != 1 or len(parts[0]) % _FLOW.size:
                 raise WireError("notice: it is not a list of flows")
@@ -153,12 +169,14 @@ class MeteredLinks:
             self._discard(self._nic.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
 
     def _discard(self, wire: SharedWire[Delivery], matches: Callable[[_Key], bool]) -> None:
+        """Drop the matching frames from one direction of the NIC."""
         now = self._nic.clock()
-        for one in wire.discard(lambda x: isinstance(x, _Frame) and matches(x.key), now):
-            assert isinstance(one.content, _Frame)
-            self._end(one.content.key)
+        for transfer in wire.discard(lambda x: isinstance(x, _Frame) and matches(x.key), now):
+            assert isinstance(transfer.content, _Frame)
+            self._end(transfer.content.key)
 
     def _leave(self, frame: _Frame, took_ns: int) -> None:
+        """Stamp and send a frame that has passed our NIC, unless its link was cut meanwhile."""
         peer, kind, group = frame.key
         self._end(frame.key)
         if self._rules.has_faults and self._is_cut_to(frame.key):
@@ -167,6 +185,7 @@ class MeteredLinks:
         self._send(frame.channel, peer, [b"", stamp, *frame.parts])
 
     def _arrive(self, frame: _Frame, _took_ns: int) -> None:
+        """Accept a received frame that has passed our NIC, unless its link was cut meanwhile."""
         self._end(frame.key)
         if not (self._rules.has_faults and self._is_cut_from(frame.key)):
             self.arrived.append((frame.parts, frame.channel))
@@ -178,23 +197,28 @@ class MeteredLinks:
         return self._rules.is_cut((key.peer, self._nic.node), _NAMES.get(key.kind, ""))
 
     def _begin(self, key: _Key, expected_ns: int) -> None:
+        """Note that a bulk frame enters the NIC, and from when on it counts as late."""
         if key.kind:
             self._waiting.setdefault(key, deque()).append(expected_ns + QUEUE_NS)
 
     def _end(self, key: _Key) -> None:
+        """Note that the oldest bulk frame of a flow has left the NIC. If it was late, the flow is slow."""
         if key.kind:
-            if self._waiting[key].popleft() < (now := self._nic.clock()):
+            now = self._nic.clock()
+            if self._waiting[key].popleft() < now:
                 self._note_slow(key, now)
             if not self._waiting[key]:
                 del self._waiting[key]
 
     def _note_slow(self, key: _Key, now: int) -> None:
+        """Let a flow count as crossing until the next notice about it must have arrived."""
         if len(self._slow_until) >= _FLOWS_MAX:
             self._slow_until.clear()
         distance_ns = self._nic.hardware.one_way_ns(self._nic.node, key.peer)
         self._slow_until[key] = now + _NOTICE_NS + SILENCE_NS + distance_ns
 
     def _send_notices(self, now: int) -> None:
+        """Tell each peer which of its flows have a late frame in our NIC, so that it does not repeat them."""
         slow: dict[NodeId, list[bytes]] = {}
         for key, late_ns in self._waiting.items():
             if late_ns[0] < now:

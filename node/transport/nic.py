@@ -28,10 +28,12 @@ class EmulatedNic:
     """Both directions. Callers go around it unless it `is_used`."""
 
     def __init__(self, node: int, clock: Callable[[], int]) -> None:
-        self.node, self.clock = node, clock
+        self.node = node
+        self.clock = clock
         self.hardware = Hardware()
         self.is_used = False
-        self.sent, self.received = SharedWire[Delivery](), SharedWire[Delivery]()
+        self.sent = SharedWire[Delivery]()
+        self.received = SharedWire[Delivery]()
 
     @property
     def next_ns(self) -> int:
@@ -40,11 +42,13 @@ class EmulatedNic:
 
     def follow(self, hardware: Hardware) -> None:
         """Take new hardware. Its rates also apply to the messages that wait."""
-        self.hardware, nic, now = hardware, hardware.card(self.node), self.clock()
+        self.hardware = hardware
+        nic = hardware.card(self.node)
+        now = self.clock()
         if hardware.has_network:
             self.sent.set_rate(nic.out_bytes_per_s, now)
             self.received.set_rate(nic.in_bytes_per_s, now)
-        elif self.is_used:
+        elif self.is_used:  # the NIC is switched off, so everything in it passes now, in order
             self.sent.hurry(now)
             self.received.hurry(now)
             self.release()
@@ -95,5 +99,6 @@ class EmulatedNic:
 
 
 def _deliver(wire: SharedWire[Delivery], now: int) -> None:
-    for one in wire.due(now):
-        one.content(one.last_ns - one.first_ns)
+    """Pass on the messages that have crossed one direction of the NIC."""
+    for transfer in wire.due(now):
+        transfer.content(transfer.last_ns - transfer.first_ns)

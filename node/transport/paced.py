@@ -101,11 +101,14 @@ class PacedLinks:
         paces_all: bool,
     ) -> None:
         """`send` puts a frame on a socket, or returns False."""
-        self.is_used = self._paces_all = paces_all
+        self._paces_all = paces_all
+        self.is_used = paces_all
         """False: only a message on a link with a fault may need `takes`."""
         self.lag_ns: Callable[[], int] = lambda: 0
         """Returns the loop lag by which this node stretches its election timeout."""
-        self._me, self._rules, self._send = me, rules, send
+        self._me = me
+        self._rules = rules
+        self._send = send
         self._out: dict[int, _Outgoing] = {}
         self._in: dict[int, _Incoming] = {}
         self._crc = crc32c(me.cluster_id)
@@ -120,7 +123,7 @@ class PacedLinks:
         return due
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
-        """See `IsCrossing`."""
+        """Tell whether a flow to or from a peer is slow, but moves (`node.ports.IsCrossing`)."""
         if peer in self._out and self._out[peer].pacer.is_crossing(flow, self._rules.true_ns()):
             return True
         if peer not in self._in:
@@ -159,7 +162,8 @@ class PacedLinks:
 
     def send(self, channel: PeerChannel, message: Message, parts: Sequence[Buffer]) -> bool:
         """Send the frame of a message at the pace of its link. Return False if it is dropped."""
-        peer, now = message.to, self._rules.true_ns()
+        peer = message.to
+        now = self._rules.true_ns()
         if peer not in self._out:
             # A piece takes longer than a nanosecond, so an earlier pacer has not reached this number.
             self._out[peer] = _Outgoing(
@@ -191,6 +195,7 @@ class PacedLinks:
         return [link.pacer for link in self._out.values()]
 
     def _is_wide(self, peer: int) -> bool:
+        """Tell whether no fault limits the bandwidth to a peer."""
         return all(rule.effect != "bandwidth" for rule in self._rules.links.get(peer, ()))
 
     def _send_piece(self, peer: NodeId, piece: Piece[bytes]) -> bool:
@@ -203,16 +208,18 @@ class PacedLinks:
     def _cross(
         self, channel: PeerChannel, peer: NodeId, kind: type[Message], parts: Sequence[Buffer]
     ) -> bool:
+        """Send a frame or a piece now, or queue it for as long as `net bandwidth` delays it."""
         wire = self._out[peer].wire
-        at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
-        if at is None:
+        crossed_at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
+        if crossed_at is None:  # the link is cut
             return False
-        if not at and not wire:
+        if not crossed_at and not wire:
             return self._send(channel, peer, parts)
         wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, channel, parts))
         return True
 
     def _packed(self, header: Header) -> bytes:
+        """Encode a header, with its CRC in front."""
         fields = _FIELDS.pack(*header)
         return crc32c(fields, self._crc).to_bytes(_CRC_BYTES, "little") + fields
 
@@ -223,27 +230,31 @@ class PacedLinks:
         if len(parts) not in (2, 3) or len(parts[1]) != HEADER_BYTES:
             raise WireError("neither a piece nor a receipt")
         header = Header(*_FIELDS.unpack_from(parts[1], _CRC_BYTES))
-        if self._packed(header) != parts[1] or (
-            len(parts) == 3 and header.kind not in MESSAGE_TYPES
-        ):
+        has_right_crc = self._packed(header) == parts[1]
+        is_piece = len(parts) == 3
+        if not has_right_crc or (is_piece and header.kind not in MESSAGE_TYPES):
             raise WireError("piece: its header is damaged")
         return header
 
     def receive(self, header: Header, parts: Sequence[Buffer]) -> Sequence[Buffer]:
         """Take a piece or a receipt. Return the parts of the frame that it completes. Raises `WireError`."""
-        peer, now = header.sender, self._rules.true_ns()
-        if len(parts) == 2:
+        peer = header.sender
+        now = self._rules.true_ns()
+        is_receipt = len(parts) == 2
+        if is_receipt:
             if peer in self._out:
                 lag_ns = max(header.lag_ms * MS, min(self.lag_ns(), _OWN_LAG_NS_MAX))
                 self._out[peer].pacer.confirm(header.number, now, lag_ns)
             return ()
         receipt = Header(self._me.node, header.number, lag_ms=min(self.lag_ns(), SECOND) // MS)
         self._send("control", peer, [b"", self._packed(receipt)])
-        if not header.size:
+        if not header.size:  # the piece only asks for a receipt
             return ()
-        link, flow = self._in.get(peer), (MESSAGE_TYPES[header.kind], header.group)
+        link = self._in.get(peer)
+        flow = (MESSAGE_TYPES[header.kind], header.group)
         if link is None or link.size > _JOINING_BYTES_MAX or len(link.late_at) > _FLOWS_MAX:
-            link = self._in[peer] = _Incoming()
+            link = _Incoming()  # forgets the incomplete frames; their senders repeat them
+            self._in[peer] = link
         link.late_at[flow] = now if header.is_late else link.late_at.get(flow, NEVER)
         frame = link.join(flow, header, parts[2])
         try:

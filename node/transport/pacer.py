@@ -62,7 +62,8 @@ class Window:
     """The bytes that may be under way, so that a round trip takes `queue_ns` longer than on an idle link."""
 
     def __init__(self, size_min: int, queue_ns: int, size: int = 0) -> None:
-        self.size, self.size_min = size or size_min, size_min
+        self.size = size or size_min
+        self.size_min = size_min
         self.queue_ns = queue_ns
         self.latency_ns = 0
         """A round trip that a smaller window would not shorten."""
@@ -75,7 +76,11 @@ class Window:
         self.size = self.size_min
 
     def measure(self, confirmed: int, under_way: int, took_ns: int, now: int) -> None:
-        """Note the round trip of `confirmed` bytes, which were the last of `under_way` bytes."""
+        """Adapt the size to the round trip of `confirmed` bytes, which were the last of `under_way` bytes.
+
+        First update the latency, from round trips that our own queue cannot have lengthened. The rest of the
+        round trip was spent in that queue. Shrink if that time exceeds `queue_ns`, and grow otherwise.
+        """
         if took_ns < self.latency_ns or (under_way <= self.size_min and not self.latency_ns):
             self.latency_ns = took_ns
         elif under_way <= self.size_min:
@@ -143,7 +148,8 @@ class Pacer[T]:
 
         `siblings` returns the pacers of all links of the node.
         """
-        self._send, self._siblings = send, siblings
+        self._send = send
+        self._siblings = siblings
         self._waited_ns = 0
         self._numbers = count(first_number)
         self._window = Window(KIB, QUEUE_NS)
@@ -151,10 +157,15 @@ class Pacer[T]:
         """In the order of their turns."""
         self._sent: deque[_Sent] = deque()
         self._late_at: dict[Flow, int] = {}
-        self._waiting_bytes = self._under_way = self._passed_bytes = 0
-        self._moved_at = self._halved_at = self._period_at = NEVER
+        self._waiting_bytes = 0
+        self._under_way = 0
+        self._passed_bytes = 0
+        self._moved_at = NEVER
+        self._halved_at = NEVER
+        self._period_at = NEVER
         self._silence_ns = SILENCE_NS
-        self._carried, self._carried_at = 0.0, NEVER
+        self._carried = 0.0
+        self._carried_at = NEVER
 
     @property
     def next_ns(self) -> int:
@@ -195,9 +206,11 @@ class Pacer[T]:
             return False
         window = self._window
         if halvings := (now - self._halved_at) // _HALF_LIFE_NS:
-            window.size, self._halved_at = max(window.size >> halvings, window.size_min), now
+            window.size = max(window.size >> halvings, window.size_min)
+            self._halved_at = now
         if now - self._period_at >= window.latency_ns + window.queue_ns:
-            self._period_at, self._passed_bytes = now, 0
+            self._period_at = now
+            self._passed_bytes = 0
         if self._passed_bytes + size > window.size // 2:
             return False
         self._passed_bytes += size
@@ -222,7 +235,8 @@ class Pacer[T]:
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
         sent = self._sent[0]
-        self._carried, self._carried_at = self.carried(now), now
+        self._carried = self.carried(now)
+        self._carried_at = now
         while self._sent and self._sent[0].number <= number:
             sent = self._sent.popleft()
             self._under_way -= sent.length
@@ -235,19 +249,25 @@ class Pacer[T]:
             self._silence_ns = SILENCE_NS + 2 * min(now - sent.at + lag_ns, 4 * SILENCE_NS)
             if now - sent.at > SILENCE_NS:  # the link has narrowed under a large window
                 self._late_at[sent.flow] = now
-        self._moved_at = self._halved_at = now
+        self._moved_at = now
+        self._halved_at = now
         self.pump(now)
 
     def _heed_siblings(self, now: int) -> None:
+        """Allow for the node's other busy links, which may share its NIC.
+
+        Their queue is not this link's latency. And if this link carries more than their average, it aims at a
+        shorter queue, so that the shares even out.
+        """
         window = self._window
         busy = [
-            x
-            for x in self._siblings()
-            if x._flows and now - x._moved_at < x._silence_ns and x is not self
+            link
+            for link in self._siblings()
+            if link._flows and now - link._moved_at < link._silence_ns and link is not self
         ]
-        waits_ns = [x._waited_ns for x in busy if x._under_way > window.size_min]
+        waits_ns = [link._waited_ns for link in busy if link._under_way > window.size_min]
         window.foreign_ns = max(waits_ns, default=0)
-        if self._carried * len(busy) > sum(x.carried(now) for x in busy):
+        if self._carried * len(busy) > sum(link.carried(now) for link in busy):
             window.queue_ns -= QUEUE_NS // 8
 
     def pump(self, now: int) -> None:
@@ -263,10 +283,13 @@ class Pacer[T]:
             self._send_next(length, now)
 
     def _send_next(self, length: int, now: int) -> None:
+        """Send up to `length` bytes of the flow whose turn it is, and move that flow to the end of the order."""
         flow, frames = next(iter(self._flows.items()))
         frame = frames[0]
-        start, frame.sent = frame.sent, min(frame.sent + length, frame.size)
-        number, is_late = next(self._numbers), now - frame.since > QUEUE_NS
+        start = frame.sent
+        frame.sent = min(start + length, frame.size)
+        number = next(self._numbers)
+        is_late = now - frame.since > QUEUE_NS
         piece = Piece(number, flow, frame.content, start, frame.sent, frame.size, is_late)
         if not self._leave(piece, now):
             self._drop(flow)
@@ -280,6 +303,7 @@ class Pacer[T]:
             self._flows[flow] = frames
 
     def _leave(self, piece: Piece[T], now: int) -> bool:
+        """Send a piece, and remember it until its receipt. Return False if it cannot leave."""
         if not self._send(piece):
             return False
         length = piece.end - piece.start
@@ -288,5 +312,6 @@ class Pacer[T]:
         return True
 
     def _drop(self, flow: Flow) -> None:
+        """Forget the waiting frames of a flow."""
         self._waiting_bytes -= sum(frame.size + _FRAME_BYTES for frame in self._flows.pop(flow))
         self._late_at.pop(flow, None)

@@ -1,4 +1,4 @@
-"""Lanes over TCP, encrypted and authenticated with CURVE.
+"""Channels over TCP, encrypted and authenticated with CURVE.
 
 Every user of a machine can connect to a TCP port. So all nodes of a cluster share one key pair, and accept
 only those who have its secret half. It is stored in `DATA/cluster.key` (mode 0600).
@@ -34,7 +34,7 @@ SLOTS: Final = 100
 """Nodes whose numbers differ by this have the same ports. So a cluster uses at most 500 ports."""
 UNANSWERED_MS: Final = 10_000
 """A host that loses power closes no connection. TCP gives up after this time, and ZeroMQ connects again."""
-_LANE: Final = re.compile(r"ipc://(.+)/n([0-9]+)\.([a-z]+)")
+_IPC_ENDPOINT: Final = re.compile(r"ipc://(.+)/n([0-9]+)\.([a-z]+)")
 
 
 class UnknownHostError(zmq.ZMQError):
@@ -77,7 +77,7 @@ def make_key(cluster_dir: Path) -> str:
 
 def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
     """Connect to a channel, also if its node is on another host. Raises ZMQError; then the socket is closed."""
-    found = _LANE.fullmatch(endpoint)
+    found = _IPC_ENDPOINT.fullmatch(endpoint)
     try:
         addresses = found and Addresses.read(Path(found[1]))
     except OSError as error:
@@ -103,7 +103,7 @@ def _credentials(secret: bytes) -> dict[int, bytes | int]:
 
 
 class CurveChannels:
-    """The addresses and the key of one node. Its thread judges every new connection (ZAP, RFC 27)."""
+    """The addresses and the key of one node. Its thread authenticates every new connection (ZAP, RFC 27)."""
 
     def __init__(self, context: zmq.Context[Any], config: NodeConfig) -> None:
         """Read the key. Raises OSError, StartError."""
