@@ -1,7 +1,7 @@
 """The interfaces between a node's logic and its disk, network and clock.
 
 The package `node.runtime` calls them. There are two implementations: in a real process
-(`node/process/loop.py`) and in the simulator (`cluster/testing/sim`). Only `LogStore.read` may wait for the disk.
+(`node/process/wiring.py`) and in the simulator (`cluster/testing/sim`). Only `LogStore.read` may wait for the disk.
 """
 
 from __future__ import annotations
