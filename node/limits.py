@@ -146,13 +146,13 @@ READ_REPLY_BYTES_MAX: Final = 16 * MIB
 REPLY_TEXT_BYTES_MAX: Final = 1 * KIB
 """Text of a refusal, for people."""
 
-CLIENT_HIGH_WATER_MARK: Final = 2 * REQUESTS_IN_FLIGHT_MAX
-"""Replies that ZeroMQ queues per client: a full window of writes and one of reads. ZeroMQ cannot count bytes, so
-further replies wait in `node.transport.replies`."""
+CLIENT_HIGH_WATER_MARK: Final = 4 * REQUESTS_IN_FLIGHT_MAX
+"""Replies that ZeroMQ queues per client. It reports progress only after each half, so even an empty queue may take just
+64: a full window of writes and one of reads. ZeroMQ cannot count bytes, so further replies wait in `node.transport.replies`."""
 
-SMALL_REPLY_BYTES_MAX: Final = 16 * KIB
+SMALL_REPLY_BYTES_MAX: Final = 8 * KIB
 """The node does not track what becomes of a smaller reply in ZeroMQ, which would cost more than sending it. So each
-connection can hold 64 × 16 KiB = 1 MiB outside the limits below."""
+connection can hold 128 × 8 KiB = 1 MiB outside the limits below."""
 
 HANDED_BYTES_SHARED: Final = 4 * READ_REPLY_BYTES_MAX
 """Larger replies that ZeroMQ may hold for any clients, 64 MiB (`node.transport.handed_over`)."""

@@ -43,23 +43,25 @@ class OkRun(msgspec.Struct, frozen=True):
 class Outcomes(Sequence[Outcome]):
     """A sequence of outcomes that only grows. It equals any sequence of the same outcomes."""
 
-    __slots__ = ("_length", "_parts", "_starts")
+    __slots__ = ("_length", "_parts", "_starts", "run")
 
     def __init__(self, outcomes: Iterable[Outcome] = ()) -> None:
         self._parts: list[Outcome | OkRun] = []
         self._starts: list[int] = []
         """The position of the first outcome of each part."""
         self._length = 0
+        self.run: OkRun | None = None
+        """The run that contains all outcomes; None if they are not a single run."""
         for outcome in outcomes:
             self.add(outcome)
 
     @classmethod
     def of_run(cls, revision: int, count: int) -> Outcomes:
         """Return `count` > 0 outcomes that are OK and have consecutive revisions."""
-        outcomes = cls.__new__(
-            cls
-        )  # every reply takes this path, so it saves the call of `__init__`
-        outcomes._parts = [OkRun(revision, count)]
+        # Every reply takes this path, so it saves the calls of `__init__` and `add_run`.
+        outcomes = cls.__new__(cls)
+        outcomes.run = OkRun(revision, count)
+        outcomes._parts = [outcomes.run]
         outcomes._starts = [0]
         outcomes._length = count
         return outcomes
@@ -72,25 +74,20 @@ class Outcomes(Sequence[Outcome]):
         self._starts.append(self._length)
         self._parts.append(outcome)
         self._length += 1
+        self.run = None
 
     def add_run(self, revision: int, count: int) -> None:
         """Append `count` > 0 outcomes that are OK and have consecutive revisions."""
         last = self._parts[-1] if self._parts else None
         if type(last) is OkRun and last.revision + last.count == revision:
-            self._parts[-1] = OkRun(last.revision, last.count + count)
+            run = OkRun(last.revision, last.count + count)
+            self._parts[-1] = run
         else:
+            run = OkRun(revision, count)
             self._starts.append(self._length)
-            self._parts.append(OkRun(revision, count))
+            self._parts.append(run)
         self._length += count
-
-    @property
-    def run(self) -> OkRun | None:
-        """The run that contains all outcomes; None if they are not a single run."""
-        if len(self._parts) == 1:
-            part = self._parts[0]
-            if type(part) is OkRun:
-                return part
-        return None
+        self.run = run if run.count == self._length else None
 
     def places_of(self, code: int) -> list[int]:
         """Return the positions of the outcomes that have `code`, which must not be OK."""

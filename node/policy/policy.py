@@ -37,8 +37,11 @@ class Policy(PolicyState):
         """Handle the timers that are due."""
         core = self.core
         leadership = core.leadership
-        if leadership is None or now < core.timer_at or core.quiescent or core.is_held:
-            core.tick(now)
+        if leadership is None:
+            if now >= core.election_timer.at:
+                core.tick(now)
+            return
+        if now < core.timer_at or core.quiescent or core.is_held:
             return
         if now >= leadership.quorum_check.at:
             self._before_quorum_check(now)

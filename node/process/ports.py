@@ -122,13 +122,14 @@ class AdminPort:
         self._node = node
         self._message_trace = message_trace
 
-    def serve(self, now: int) -> None:
+    def serve(self, ready: set[str], now: int) -> None:
         """Send the status if it is due, and answer requests. No message was received after `now`."""
         channel = self.channel
         uses_before = channel.uses
-        channel.push(now)
-        channel.handle_ready(now)
-        self._mark_used()
+        has_pushed = channel.push(now)
+        has_answered = "admin" in ready and channel.handle_ready(now)
+        if has_pushed or has_answered:
+            self._mark_used()
         if channel.uses != uses_before:
             self._node.is_in_use = True  # somebody watches, so the node must not quiesce
         self.due_ns = channel.next_ns

@@ -61,6 +61,8 @@ class Writes:
         self.backlog = Backlog()
         self.proposed: dict[Index, _Proposed] = {}
         """By the index of the batch's first entry, oldest first."""
+        self.proposed_term = Term(0)
+        """The term of the newest batch in `proposed`."""
         self.entries_acked = 0
         self.due_at = FOREVER
         """When the commit delay ends, if the backlog waits for it (ns)."""
@@ -72,8 +74,6 @@ class Writes:
         self._hold_below_bytes = 0
         self._is_rationed = False
         self._proposed_requests = 0
-        self._proposed_term = Term(0)
-        """The term of the newest batch in `proposed`."""
         self._retries = Retries()
         self._core = core
         self._proposer = proposer
@@ -165,8 +165,8 @@ class Writes:
 
     # ---- proposing -------------------------------------------------------------------------
 
-    def tick(self, now: int) -> None:
-        """Propose the backlog unless it must wait, and refuse the writes that a lost leadership has stranded."""
+    def propose(self, now: int) -> None:
+        """Propose the backlog, unless it must wait. A node that no longer leads refuses it instead."""
         core = self._core
         was_delayed = self.due_at != FOREVER
         self.due_at = FOREVER
@@ -175,20 +175,14 @@ class Writes:
             if core.leader != NO_NODE:
                 for queued in self.backlog.clear():
                     self._refuse_queued(queued)
-        elif self.backlog.clients:
-            wait_ns = 0
-            if self._commit_delay.writers:
-                # A fault may stop Raft's clock, but not the meter's.
-                true_now = self._meter.clock()
-                wait_ns = self._commit_delay.wait_ns(
-                    self.backlog, self._proposed_requests, true_now
-                )
+            return
+        if self._commit_delay.writers:
+            true_now = self._meter.clock()  # a fault may stop Raft's clock, but not this one
+            wait_ns = self._commit_delay.wait_ns(self.backlog, self._proposed_requests, true_now)
             if wait_ns:
                 self.due_at = now + wait_ns
-            else:
-                self._propose_backlog(now, was_delayed=was_delayed)
-        if self.proposed and (core.leadership is None or core.term != self._proposed_term):
-            self._refuse_lost()
+                return
+        self._propose_backlog(now, was_delayed=was_delayed)
 
     def _propose_backlog(self, now: int, *, was_delayed: bool) -> None:
         """Build batches from the backlog; with `writes_max`, only as far as the disks have caught up.
@@ -216,7 +210,7 @@ class Writes:
                 was_held = was_delayed or self.writes_max > 0
                 self.proposed[base] = _Proposed(core.term, pieces, self._meter.clock(), was_held)
                 self._proposed_requests += len(pieces)
-                self._proposed_term = core.term
+                self.proposed_term = core.term
 
     def _lease_is_ending(self, now: int) -> bool:
         """Tell whether a lease ends so soon that no write may be held, because its renewal could be among them."""
@@ -238,7 +232,7 @@ class Writes:
             self._trace(applied, batch, machine_on_disk=machine_on_disk)
         if batch is None:
             return
-        assert batch.term == meta.term, "`_refuse_lost` removes what another leader has replaced"
+        assert batch.term == meta.term, "`refuse_lost` removes what another leader has replaced"
         if core.outbox.remarks.watched:
             remark(core, "apply", index=meta.last_index, entries=meta.count)
         requests = self._proposed_requests + self.backlog.requests
@@ -284,7 +278,7 @@ class Writes:
             Applied(group, base, senders, applied.outcomes, was_held, quorum, machine_on_disk)
         )
 
-    def _refuse_lost(self) -> None:
+    def refuse_lost(self) -> None:
         """Refuse the writes whose batches this node, no longer their leader, may never apply. That is indefinite.
 
         A committed batch of ours will still be applied and answered. One that is not committed may

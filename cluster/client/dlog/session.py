@@ -16,7 +16,7 @@ from cluster.client.connections import Connections, Endpoints
 from cluster.client.dlog.map import Map, Subject
 from cluster.client.dlog.router import Router
 from cluster.client.future import ClientFuture
-from cluster.client.types import LOCAL, DefiniteError, IndefiniteError
+from cluster.client.types import LOCAL, DefiniteError, IndefiniteError, Outgoing
 from cluster.common.closing import EXITING
 from node.dlog import messages
 from node.dlog.loop import Future as LoopFuture
@@ -141,8 +141,8 @@ class Session:
         loop = self._loop
         ready, lost = connections.wait(loop.next_deadline)
         for node in ready:
-            while parts := receive_parts(connections.sockets[node]):
-                self._receive(node, split_reply(parts))
+            while frames := receive_parts(connections.sockets[node]):
+                self._receive(node, split_reply(frames[0]))
         now = monotonic_ns()
         if now >= connections.members_at:
             lost += connections.follow_members(now) or ()
@@ -172,5 +172,7 @@ class Session:
         """Send a request of the loop. If that is impossible, fail it at once as unreachable."""
         wrapped = DlogRequest(number, self._cluster_id, messages.encode(number, request))
         self._connections.note_request()
-        if not self._connections.send(NodeId(node), encode_dlog_request(wrapped)):
+        outgoing = Outgoing(NodeId(node), number, encode_dlog_request(wrapped))
+        unsent = self._connections.send([outgoing])
+        if unsent:
             self._loop.receive(node, number, Failed(Problem.UNREACHABLE))

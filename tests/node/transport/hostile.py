@@ -392,7 +392,7 @@ class LyingRelay:
                     awaited.add(decode_client_request(frame).request_id)
                     self._back.send_multipart(frame)
                     continue
-                reply = [*map(bytes, split_reply(self._back.recv_multipart()))]
+                reply = [*map(bytes, split_reply(*self._back.recv_multipart()))]
                 for lie in self._lies_about(reply):
                     if not _is_believable(lie, awaited):
                         self._front.send_multipart([client, join_reply(lie)])

@@ -95,7 +95,7 @@ class Rig:
     def ask(self, parts) -> Reply:
         self.client.send_multipart([bytes(part) for part in parts])
         self.serve()
-        return decode_reply(split_reply(self.client.recv_multipart()))
+        return decode_reply(split_reply(*self.client.recv_multipart()))
 
     def close(self) -> None:
         for socket in self.sockets:
@@ -215,11 +215,11 @@ def test_seeded_garbage_leaves_the_lane_in_order(rig):
         if number % 100 == 0:
             rig.serve(100)
             while rig.client.poll(0):
-                decode_reply(split_reply(rig.client.recv_multipart()))
+                decode_reply(split_reply(*rig.client.recv_multipart()))
     assert rig.lane.malformed > 1_000
     reply = rig.ask(encode_write_request(write_of(SESSION, request_id=10**9)))
     while reply.origin.request_id != 10**9:  # late answers to garbage
-        reply = decode_reply(split_reply(rig.client.recv_multipart()))
+        reply = decode_reply(split_reply(*rig.client.recv_multipart()))
     assert isinstance(reply, WriteReply)
 
 

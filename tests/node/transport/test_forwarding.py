@@ -97,7 +97,7 @@ def nodes():
 
 
 def reply_of(client):
-    parts = split_reply(receive_parts(client))
+    parts = split_reply(*receive_parts(client))
     return decode_reply(parts) if parts else None
 
 
@@ -228,7 +228,7 @@ def test_a_reply_that_is_larger_than_a_part_of_a_peer_frame_passes(nodes):
     parts = [b"head", bytes(range(256)) * (PEER_FRAME_BYTES_MAX // 256 + 1)]
     target.lane.send_replies([(target.requests[0].client, parts)])
     target.deliver(own)
-    assert [*map(bytes, split_reply(receive_parts(client)))] == parts
+    assert [*map(bytes, split_reply(*receive_parts(client)))] == parts
 
 
 def test_no_flipped_bit_of_a_relayed_request_is_believed(nodes):

@@ -105,7 +105,7 @@ def read_numbers(lane, dealer, count):
     while len(numbers) + lane.unsent.dropped < count:
         lane.socket.send_unsent()
         if dealer.poll(1):
-            numbers.append(int(bytes(split_reply(dealer.recv_multipart())[0])))
+            numbers.append(int(bytes(split_reply(*dealer.recv_multipart())[0])))
     return numbers
 
 
@@ -184,7 +184,7 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
     assert lane.unsent.size < UNSENT_REPLIES_BYTES_BUSY + 2 * MIB
     for number in numbers:
         until(lambda: (lane.socket.send_unsent(), reader.poll(1))[1])
-        parts = split_reply(reader.recv_multipart())
+        parts = split_reply(*reader.recv_multipart())
         if source == "map":
             answered = (reply := decode_reply(parts)).origin.request_id
             busy += getattr(reply, "status", None) is Status.BUSY
@@ -424,7 +424,7 @@ def test_clients_that_stop_reading_share_one_bound_and_do_not_block_a_reader(pla
     for number in range(20):
         lane.send_replies([(b"reader", [b"%d" % number, LARGE])])
         until(lambda: (lane.socket.send_unsent(), reader.poll(1))[1])
-        assert bytes(split_reply(reader.recv_multipart())[0]) == b"%d" % number
+        assert bytes(split_reply(*reader.recv_multipart())[0]) == b"%d" % number
 
     for dealer in place.sockets[1:]:
         dealer.close(0)

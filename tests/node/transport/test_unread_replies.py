@@ -32,7 +32,7 @@ context.term()
 monitor.poll()
 time.sleep(0.1)  # libzmq reports the end just before it tells the socket
 while parts:
-    assert [*map(bytes, split_reply(parts))] == [b"head", b"body"]
+    assert [*map(bytes, split_reply(*parts))] == [b"head", b"body"]
     parts = receive_parts(socket)
 client.close()
 """
