@@ -130,7 +130,7 @@ class Dlog:
     def next_deadline(self) -> int:
         """When the next turn is due: to poll the catalog, or to continue a coroutine."""
         catalog = self._catalog
-        poll_at = FOREVER if catalog.applied == catalog.root.applied else catalog.poll_at
+        poll_at = FOREVER if catalog.applied == catalog.root.applier.index else catalog.poll_at
         return min(poll_at, self.loop.next_deadline) if self.loop.tasks else poll_at
 
     def turn(self, now: int) -> None:
@@ -138,7 +138,7 @@ class Dlog:
         self.loop.now = now
         catalog = self._catalog
         is_poll_due = now >= catalog.poll_at or (self.loop.tasks and self._barrier.is_awaited)
-        if is_poll_due and catalog.applied != catalog.root.applied:
+        if is_poll_due and catalog.applied != catalog.root.applier.index:
             catalog.poll_at = now + _CATALOG_POLL_NS
             self._follow_root()
         if not self._watchdog.is_started and len(self._raft.groups) > self._groups.numbers.start:

@@ -71,7 +71,7 @@ class PeerPort:
         if now >= sockets.redial_at:
             sockets.redial()
             self._waiter.touched(self._monitors)
-        self.due_ns = min(release_at, sockets.redial_at)
+        self.due_ns = release_at if release_at < sockets.redial_at else sockets.redial_at
 
     def _read_monitors(self, ready: set[str]) -> None:
         """Report each peer whose control connection broke, and then add all channels to `ready`.

@@ -74,7 +74,7 @@ class FailureDetector:
         self._config = config
         self._lost: dict[NodeId, int] = {}
         """When the connection to a peer's process last broke."""
-        self._unanswered: list[NodeBeat] = []
+        self.unanswered: list[NodeBeat] = []
         """The received beats that ask for an answer."""
         self._excused: set[NodeId] = set()
         """The peers whose present silence `excuse` has already shortened."""
@@ -86,7 +86,8 @@ class FailureDetector:
         """Whether our last beats announced a pause."""
         self._has_pauses = False
         """Whether we or a peer have announced a pause since the last use."""
-        self._must_alert = False
+        self.must_alert = False
+        """Whether the peers must be told that the node is in use again."""
         self._leads = False
         """Whether we lead a quiescent group."""
         self._leaders: tuple[NodeId, ...] = ()
@@ -147,7 +148,7 @@ class FailureDetector:
     def take_beat(self, beat: NodeBeat) -> None:
         """Note what a beat asks for and announces. Call `heard` first."""
         if beat.ack:
-            self._unanswered.append(beat)
+            self.unanswered.append(beat)
         if beat.pace == IDLE:
             self.contacts[beat.sender] += max(0, IDLE_BEAT_NS - self._beat_ns)
             self._has_pauses = True
@@ -157,14 +158,14 @@ class FailureDetector:
             if self._has_pauses:
                 # We now expect frequent beats from our leaders. The sender may be cut off from them,
                 # so we alert them ourselves.
-                self._must_alert |= any(leader != beat.sender for leader in self._leaders)
+                self.must_alert |= any(leader != beat.sender for leader in self._leaders)
                 self._end_pauses(heard_at)
 
     def use(self, now: int) -> None:
         """Note that somebody needs this node, or watches it. Then no node may be idle."""
         self._alert_until = now + IDLE_NS
         if self._has_pauses:
-            self._must_alert = True
+            self.must_alert = True
             self._end_pauses(now)
 
     def pause_ns(self, usual_ns: int, now: int) -> int:
@@ -229,10 +230,10 @@ class FailureDetector:
     def beats(self, now: int) -> list[NodeBeat]:
         """Return the beats to send now: answers, alerts, and the regular ones if they are due."""
         beats = []
-        if self._unanswered:
+        if self.unanswered:
             beats += self._answers()
-        if self._must_alert:
-            self._must_alert = False
+        if self.must_alert:
+            self.must_alert = False
             beats += [self._beat(node, ack=False, pace=ALERTING) for node in self.peers]
         if now >= self._beat_at:
             beats += self._regular_beats(now)
@@ -241,11 +242,11 @@ class FailureDetector:
     def _answers(self) -> list[NodeBeat]:
         """Answer the beats that have asked. The answer to an idle node announces a pause too, unless we are in use."""
         answers = []
-        for question in self._unanswered:
-            pauses = self._is_idle or (question.pace == IDLE and not self._must_alert)
+        for question in self.unanswered:
+            pauses = self._is_idle or (question.pace == IDLE and not self.must_alert)
             answers.append(self._beat(question.sender, ack=False, pace=IDLE if pauses else USUAL))
             self._has_pauses |= pauses
-        self._unanswered.clear()
+        self.unanswered.clear()
         return answers
 
     def _regular_beats(self, now: int) -> list[NodeBeat]:
