@@ -81,6 +81,15 @@ class State:
         self.memberships = Memberships(Membership(config.voters), hard_state.changes, log)
         self.durable_hard_state = hard_state
         self.durable_index = log.last_index
+        self._init_volatile()
+        self.outbox.new_hard_state = hard_state != self.hard_state()
+        self._init_controls()
+        self._init_statistics(now)
+        self.reset_election_timer(now)
+
+    def _init_volatile(self) -> None:
+        """Create the state that a restart loses."""
+        log = self.log
 
         # Volatile state of all roles.
         self.role = Role.FOLLOWER
@@ -94,7 +103,6 @@ class State:
         self.draws = 0
         """How many election timeouts were drawn."""
         self.outbox = Outbox()
-        self.outbox.new_hard_state = hard_state != self.hard_state()
 
         # Volatile state of a follower.
         self.verified = NO_INDEX
@@ -105,7 +113,7 @@ class State:
         """`heard_at` when silence ended a quiescence. While the two are equal, the group has had no other news."""
         self.promised_until = NEVER
         """Until then we neither campaign nor vote for another node: see `promise`."""
-        self.asks = PendingReads(incarnation=config.incarnation)
+        self.asks = PendingReads(incarnation=self.config.incarnation)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
 
         # Volatile state of a candidate or pre-candidate.
@@ -119,10 +127,6 @@ class State:
         # Volatile state of a leader.
         self.leadership: Leadership | None = None
         """Each follower's next and match index, and all else that ends with the role; None in other roles."""
-
-        self._init_controls()
-        self._init_statistics(now)
-        self.reset_election_timer(now)
 
     def _init_controls(self) -> None:
         """Create the fields that the caller sets through verbs."""

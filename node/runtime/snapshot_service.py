@@ -46,6 +46,10 @@ class SnapshotService:
             assert isinstance(message, (LogSync, LogSyncReply))
             self.compactor.quorum_sync.take(message)
 
+    def take_messages(self, now: int) -> list[Message]:
+        """Return what must be sent now: requests for parts of a snapshot, and messages about the sync before one."""
+        return [*self.transfer.step(now), *self.compactor.quorum_sync.take_outbox()]
+
     def install_fetched(self, now: int) -> None:
         """Give the snapshot that is being fetched to its group, if it is complete and durable."""
         assert self.transfer.fetch is not None

@@ -97,8 +97,8 @@ def nodes():
 
 
 def reply_of(client):
-    parts = split_reply(*receive_parts(client))
-    return decode_reply(parts) if parts else None
+    frames = receive_parts(client)
+    return decode_reply(split_reply(*frames)) if frames else None
 
 
 def test_two_clients_with_the_same_request_id_get_their_own_replies(nodes):

@@ -16,7 +16,7 @@ import node.transport.replies
 import node.transport.sockets
 from cluster.client.connections import Connections, Endpoints
 from cluster.client.dlog import coordinators
-from cluster.client.types import NoQuorumDefiniteError
+from cluster.client.types import NoQuorumDefiniteError, Outgoing
 from node.dlog import messages
 from node.dlog.refusals import Problem
 from node.hardware.notation import read_hardware
@@ -230,14 +230,14 @@ def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(pl
     lane = ClientChannel(ClientSocket(router := place.router(), mark_used=lambda: None), CLUSTER)
     for name in (b"a", b"b", b"c"):
         place.client(router, name)
-        reply_numbers(lane, name, 400, 10_000)
+        reply_numbers(lane, name, 500, 8_000)
     reader = place.client(router, b"reader")
-    reply_numbers(lane, b"reader", 400, 10_000)
+    reply_numbers(lane, b"reader", 500, 8_000)
     kept = sum(len(reply[1]) for queue in lane.unsent.clients.values() for reply in queue)
     assert 3 * MIB < kept <= 4 * MIB
     assert lane.unsent.dropped
     lane.unsent.dropped = 0
-    assert read_numbers(lane, reader, 400) == [*range(400)]
+    assert read_numbers(lane, reader, 500) == [*range(500)]
 
 
 def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
@@ -285,11 +285,15 @@ def test_an_admin_request_to_a_node_that_does_not_read_is_refused(place):
         assert None in sent
 
 
+def has_left(client, part):
+    return not client.send([Outgoing(1, 1, [part])])
+
+
 def test_a_request_of_a_client_to_a_node_that_does_not_read_is_refused(place):
     place.router()
     with contextlib.closing(Connections(Endpoints(CLUSTER, {1: place.endpoint}), 4)) as client:
-        until(lambda: client.send(1, [b"request"]))
-        assert not all(client.send(1, [bytes(10_000)]) for _ in range(1_000))
+        until(lambda: has_left(client, b"request"))
+        assert not all(has_left(client, bytes(10_000)) for _ in range(1_000))
 
 
 # --- a failed handshake ---------------------------------------------------------------
@@ -340,7 +344,7 @@ def test_a_client_reaches_its_node_after_a_failed_handshake(place):
     with contextlib.closing(Connections(Endpoints(CLUSTER, {1: place.endpoint}), 4)) as client:
         fail_next_handshake(place.path)
         router = place.router()
-        until(lambda: client.wait(0) and client.send(1, [b"request"]))
+        until(lambda: client.wait(0) and has_left(client, b"request"))
         assert router.recv_multipart()[1:] == [b"request"]
 
 

@@ -165,9 +165,9 @@ def test_a_leader_that_still_replays_its_log_hands_over_to_a_ready_node(monkeypa
     world.lead(1)
     world.kill(2)
     world.nodes[2].boot()
-    slow = world.nodes[2].multi.groups[0]
-    usual = type(slow)._may_apply.fget
-    monkeypatch.setattr(type(slow), "_may_apply", property(lambda x: x is not slow and usual(x)))
+    slow = world.nodes[2].multi.groups[0].applier
+    usual = type(slow).may_apply.fget
+    monkeypatch.setattr(type(slow), "may_apply", property(lambda x: x is not slow and usual(x)))
     world.run_for(4)
     frame = world.frame()
     assert (frame.healthy(), frame.lag(2).cause, spare_nodes(frame)) == ((1, 3), "apply", 1)
