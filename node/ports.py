@@ -123,6 +123,43 @@ class WorkingDisk(Protocol):
         """Return the time on the clock of `worked_until_ns`."""
 
 
+class DiskSpace(Protocol):
+    """What a node may still write, as of the last `LogStore.check_disk`."""
+
+    @property
+    def share_bytes(self) -> int:
+        """How much a node may keep for later or accept at once: a small part of the free space."""
+
+    @property
+    def takes_bytes(self) -> int:
+        """How many bytes of a leader's entries may be stored now. This is always less than the free space.
+
+        Otherwise the nodes that share the disk could not record that they release their logs.
+        """
+
+    @property
+    def free_bytes(self) -> int:
+        """Free space for operations that will free more, with the whole reserve."""
+
+    @property
+    def write_bytes_max(self) -> int:
+        """Largest write for which all nodes that share this disk have space.
+
+        If a leader stored a larger one, it could never commit it, and could not answer reads.
+        """
+
+    @property
+    def delete_bytes_max(self) -> int:
+        """Largest write of deletes that is accepted although the disk is full.
+
+        The log keeps space for them (`wal.reserve`), and a quarter of it for terms, votes and first entries.
+        """
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether the disk has no space for clients' writes: only the reserve is left."""
+
+
 class LogStore(Protocol):
     """The log of all groups of a node (implemented with `wal`)."""
 
@@ -167,12 +204,12 @@ class LogStore(Protocol):
 
     @property
     def head_number(self) -> int:
-        """Number of the current segment."""
+        """Number of the current segment, as of the last completed write."""
 
     def end_segment(self) -> None:
         """Begin a new segment with one of the next writes, so that the current one can be released."""
 
-    def look_at_disk(self, now: int) -> None:
+    def check_disk(self, now: int) -> None:
         """Check the free space, if the last check is old enough. Called once per turn."""
 
     @property
@@ -188,37 +225,8 @@ class LogStore(Protocol):
         """Why deleting data cannot free space now, and what to do; else empty."""
 
     @property
-    def share_bytes(self) -> int:
-        """How much a node may keep for later or accept at once: a small part of the free space."""
-
-    @property
-    def takes_bytes(self) -> int:
-        """How many bytes of a leader's entries may be stored now. This is always less than the free space.
-
-        Otherwise the nodes that share the disk could not record that they release their logs.
-        """
-
-    @property
-    def free_bytes(self) -> int:
-        """Free space for operations that will free more, with the whole reserve."""
-
-    @property
-    def write_bytes_max(self) -> int:
-        """Largest write for which all nodes that share this disk have space.
-
-        If a leader stored a larger one, it could never commit it, and could not answer reads.
-        """
-
-    @property
-    def delete_bytes_max(self) -> int:
-        """Largest write of deletes that is accepted although the disk is full.
-
-        The log keeps space for them (`wal.reserve`), and a quarter of it for terms, votes and first entries.
-        """
-
-    @property
-    def disk_full(self) -> bool:
-        """Whether the disk has no space for clients' writes: only the reserve is left."""
+    def space(self) -> DiskSpace:
+        """The limits that follow from the free space."""
 
     @property
     def queued_bytes(self) -> int:

@@ -135,7 +135,7 @@ class Storage:
             self._check_at = now + _CHECK_NS
             self._disk.working.moved_bytes = max(self._live_in.values(), default=0)
             self.log.look_at_disk(working_bytes=self._disk.working.total)
-            if self.log.disk_full or self._disk.disk_full:
+            if self.log.disk_full or self._disk.space.disk_full:
                 self.log.retry()  # which also gives up spare files
 
     # ---- writing --------------------------------------------------------------------------
@@ -148,7 +148,7 @@ class Storage:
         if request.term < self.seals.get(group, 0):
             raise RefusalError(Problem.SEALED)
         head = request.head
-        written = self._write_if_missing(Batch(head, request.payload), self._disk.free_bytes)
+        written = self._write_if_missing(Batch(head, request.payload), self._disk.space.free_bytes)
         if not written.done:
             self.awaited[head.partition, head.epoch, head.offset] = head
         await written
@@ -179,7 +179,7 @@ class Storage:
 
     def keep(self, batch: Batch) -> Future[None]:
         """Write a missing copy, but leave the space that `collect` needs. Raises `RefusalError`."""
-        return self._write_if_missing(batch, self._disk.free_bytes - self._disk.working.total)
+        return self._write_if_missing(batch, self._disk.space.free_bytes - self._disk.working.total)
 
     def _write_if_missing(self, batch: Batch, free: int) -> Future[None]:
         """Write a batch unless this node has it, or is writing it. Raises `RefusalError` without space or queue room."""
@@ -194,7 +194,7 @@ class Storage:
             return present
         if self.log.disk_full or head.size > free // 4:
             raise RefusalError(Problem.DISK_FULL)
-        if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.share_bytes):
+        if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.space.share_bytes):
             raise RefusalError(Problem.BUSY)
         return self.write(batch)
 
@@ -256,7 +256,11 @@ class Storage:
 
         Concurrent probes share one write.
         """
-        if self.log.disk_full or self._disk.disk_full or size > self._disk.free_bytes // 4:
+        if (
+            self.log.disk_full
+            or self._disk.space.disk_full
+            or size > self._disk.space.free_bytes // 4
+        ):
             raise RefusalError(Problem.DISK_FULL)
         if self._probed is None or self._probed.done:
             probed = Future[None]()
@@ -396,10 +400,12 @@ class Storage:
         while True:
             if self._dead_bytes and self._is_held():
                 waits = "cannot free deleted records until a backup or check has ended"
-                self._disk.working.problem = waits if self._disk.disk_full else ""
+                self._disk.working.problem = waits if self._disk.space.disk_full else ""
                 return
             self._release_dead_prefix()
-            allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
+            allowed = (
+                min(self.live_bytes, 4 * self._disk.space.share_bytes) + self.log.segment_bytes
+            )
             self._disk.working.problem = ""
             if self._dead_bytes <= allowed:
                 return
@@ -414,7 +420,7 @@ class Storage:
         oldest = self._on_disk[0].segment
         needed = self._live_in[oldest]
         prepared = log.prepared_bytes - log.reserve_bytes // 4
-        free = self._disk.free_bytes + prepared - log.queued_bytes
+        free = self._disk.space.free_bytes + prepared - log.queued_bytes
         if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
             self._disk.working.problem = (
                 f"cannot free deleted records until it has moved {needed:,} bytes of live"

@@ -92,8 +92,10 @@ class StorageNode:
 
     def has_space(self, size: int) -> bool:
         """Tell whether the disk has space for a new batch of this size."""
-        is_full = self._disk.disk_full or (self.storage is not None and self.storage.log.disk_full)
-        return not is_full and size <= self._disk.write_bytes_max
+        is_full = self._disk.space.disk_full or (
+            self.storage is not None and self.storage.log.disk_full
+        )
+        return not is_full and size <= self._disk.space.write_bytes_max
 
     def unlisted(self) -> set[int]:
         """Return the stored partitions that this node's catalog does not list. The catalog may be stale."""

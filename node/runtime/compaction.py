@@ -23,7 +23,7 @@ These three limits hold for the node, and its groups share them (`node.sharing`)
 A segment is released when no group needs it and no group's policy keeps anything in it.
 
 What is kept for later, and the log between two snapshots, shrink with what the disk has free
-(`LogStore.share_bytes`), the latter down to the size of the state. `node.runtime.shortage` decides what else
+(`DiskSpace.share_bytes`), the latter down to the size of the state. `node.runtime.shortage` decides what else
 goes when space is short.
 
 All groups share one log. A group that writes little has a small tail in an old segment, which keeps
@@ -263,7 +263,7 @@ class Compactor:
             bool(self._copies)
             and not store.copying
             and store.queued_bytes <= LOG_QUEUED_BYTES_MAX
-            and store.free_bytes >= 4 * COPY_BYTES_MAX
+            and store.space.free_bytes >= 4 * COPY_BYTES_MAX
         )
 
     @property
@@ -348,7 +348,7 @@ class Compactor:
         last_pause_ns = self._retries.get(done.group, _Retry()).pause_ns
         pause_ns = min(max(RETRY_NS_MIN, 2 * last_pause_ns), RETRY_NS_MAX)
         retry_at = self._clock.now_ns() + pause_ns
-        if self._store.disk_full:
+        if self._store.space.disk_full:
             # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
             node = self._groups[done.group].core.config.node
             retry_at += last_pause_ns * (node % 8) // 8
@@ -370,8 +370,8 @@ class Compactor:
         """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
         self._releasing = False
         self._shortage.check(self._clock.now_ns())
-        self._share_bytes = self._store.share_bytes // self._sharing
-        self._limits = self.policy.within(self._store.share_bytes)
+        self._share_bytes = self._store.space.share_bytes // self._sharing
+        self._limits = self.policy.within(self._store.space.share_bytes)
         if self.policy.retain_ns:
             now = self._clock.now_ns()
             for number, group in self._groups.items():
@@ -519,7 +519,7 @@ class Compactor:
         place = LogStart(Index(group.applied), term)
         group_id = group.core.config.group
         needed = group.machine.snapshot_bytes
-        free = max(0, self._store.free_bytes)
+        free = max(0, self._store.space.free_bytes)
         if needed > max(free, SMALL_BYTES):
             error = OSError(
                 errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"

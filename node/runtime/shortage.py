@@ -60,9 +60,9 @@ class Shortage:
         first = next(iter(self._groups.values()))
         store.working.snapshot_bytes = max(map(self._size, self._groups.values()))
         store.working.nodes = len(first.core.membership.voters)
-        if self._was_full and not store.disk_full:
+        if self._was_full and not store.space.disk_full:
             self._snapshots.refill_reserve()
-        self._was_full = store.disk_full
+        self._was_full = store.space.disk_full
         self._stop_holding()
         if not self._refuses_puts(first):
             self._refusing_since = None
@@ -73,7 +73,7 @@ class Shortage:
 
     def wants_snapshot(self, group: GroupRuntime) -> bool:
         """Tell whether the disk is full, and a snapshot would free more than it takes."""
-        if not self._store.disk_full:
+        if not self._store.space.disk_full:
             return False
         replaced = self._stored_size(group) + group.applier.bytes - group.bytes_at_snapshot
         return self._pins(group) or replaced >= self._size(group) * 9 // 8 + GAIN_BYTES_MIN
@@ -120,10 +120,10 @@ class Shortage:
             for group in self._groups.values()
             if group.core.release_limit < group.snapshot_index
         ]
-        if sum(size for _, size in held) <= HELD_SHARES * self._store.share_bytes:
+        if sum(size for _, size in held) <= HELD_SHARES * self._store.space.share_bytes:
             return
         for group, size in held:
-            if size >= self._size(group) or (self._store.disk_full and self._pins(group)):
+            if size >= self._size(group) or (self._store.space.disk_full and self._pins(group)):
                 group.core.stop_holding()
 
     def _refuses_puts(self, group: GroupRuntime) -> bool:
@@ -133,7 +133,7 @@ class Shortage:
             return False
         roomy = [peer for peer, state in group.policy.tenure.peers.items() if not state.is_full]
         has_quorum = is_quorum(core.membership, [core.config.node, *roomy])
-        return not self._store.share_bytes or not has_quorum
+        return not self._store.space.share_bytes or not has_quorum
 
     def _shorten_history(self, group: GroupRuntime, now: int) -> None:
         """Drop a part of the history, if it is at least half of a snapshot. Only the first group has one."""

@@ -121,10 +121,10 @@ class Writes:
         if core.leadership is None:
             return Status.NOT_LEADER
         size = sum([len(request.body) for request in requests])
-        disk_share = store.share_bytes
-        if store.disk_full or size > store.write_bytes_max:
+        disk_share = store.space.share_bytes
+        if store.space.disk_full or size > store.space.write_bytes_max:
             # Only writes that free space may use the reserve of a full disk.
-            disk_share = store.delete_bytes_max
+            disk_share = store.space.delete_bytes_max
             only_deletes = all(frees_space(request.body, request.count) for request in requests)
             if size > disk_share or not only_deletes:
                 return Status.DISK_FULL

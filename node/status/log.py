@@ -20,16 +20,18 @@ class LogOwner(Protocol):
         """The open log."""
 
     @property
-    def disk_full(self) -> bool:
-        """Whether the disk refuses new space."""
-
-    @property
     def stalled_ns(self) -> int:
         """How long entries have waited for the disk, without any progress."""
 
 
 def log_snapshot(
-    store: LogOwner, disk: DiskState, recovered: Recovered | None, recovery_ns: int, started_ns: int
+    store: LogOwner,
+    disk: DiskState,
+    recovered: Recovered | None,
+    recovery_ns: int,
+    started_ns: int,
+    *,
+    disk_full: bool,
 ) -> WalSnapshot:
     """Return the state of a log, and what its recovery found."""
     stats = store.log.stats()
@@ -44,7 +46,7 @@ def log_snapshot(
         queued_bytes=stats.queued_bytes,
         segments=stats.segments,
         spares=stats.spares,
-        disk_full=store.disk_full,
+        disk_full=disk_full,
         stalled_ns=store.stalled_ns,
         torn_tail_bytes=torn.bytes if torn else 0,
         recycled=stats.segments_recycled,

@@ -233,8 +233,15 @@ def _lag_snapshot(node: int, lag: Lag) -> LagSnapshot:
 def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnapshot:
     """Return the state of a log, and what its recovery found, if that is known."""
     if source is None:
-        return log_snapshot(store, DiskState(), None, 0, 0)
-    return log_snapshot(store, source.disk, source.recovered, source.recovery_ns, source.started_ns)
+        return log_snapshot(store, DiskState(), None, 0, 0, disk_full=store.space.disk_full)
+    return log_snapshot(
+        store,
+        source.disk,
+        source.recovered,
+        source.recovery_ns,
+        source.started_ns,
+        disk_full=store.space.disk_full,
+    )
 
 
 def _map(node: MultiRaft, source: StatusSource) -> MapSnapshot:

@@ -28,7 +28,7 @@ another eighth. So three nodes on one disk leave some space free."""
 
 
 class DiskBudget:
-    """The limits of one node. `node.ports.LogStore` says what each is used for."""
+    """The limits of one node. `node.ports.DiskSpace` says what each is used for."""
 
     def __init__(self, log: Log, working: WorkingSpace) -> None:
         """Start with no space, until the first `check`. Clients' writes leave `working` free."""

@@ -315,7 +315,9 @@ class Host(Wrapper):
         disk, wal = self._disk.faults.state(), self._wal
         if wal is None:
             return WalSnapshot()
-        snapshot = log_snapshot(wal, disk, wal.recovered, wal.recovery_ns, self._started_ns)
+        snapshot = log_snapshot(
+            wal, disk, wal.recovered, wal.recovery_ns, self._started_ns, disk_full=wal.disk_full
+        )
         return replace(
             snapshot,
             sync_entries=tuple(wal.sync_entries),

@@ -609,6 +609,6 @@ def _progress(node: SimNode, kind: FaultKind) -> int:
         case FaultKind.SHORT_WRITE:
             return node.disk.short is None
         case FaultKind.DISK_FULL:
-            return node.up and node.store.disk_full
+            return node.up and node.store.space.disk_full
         case _:
             return node.store.queued_bytes if node.up else 0

@@ -44,7 +44,7 @@ class Node:
     def turn(self) -> None:
         for _ in range(2):
             self.now += SECOND
-            self.disk.look_at_disk(self.now)
+            self.disk.check_disk(self.now)
             self.storage.turn(self.now)
 
     def leave(self, free: int) -> None:

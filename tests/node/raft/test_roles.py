@@ -40,7 +40,7 @@ def test_only_one_function_changes_the_role():
         if isinstance(each, ast.Attribute) and each.attr == "role"
         if isinstance(each.ctx, ast.Store)
     ]
-    assert sorted(setters) == ["all_roles.change_role", "state.__init__"]
+    assert sorted(setters) == ["all_roles.change_role", "state._init_volatile"]
 
 
 @pytest.mark.long(1, core=True)

@@ -11,7 +11,7 @@ import pytest
 from node.raft.messages import Append, AppendReply, Vote, VoteReply
 from node.raft.types import GroupId, HardState, Index, NodeId, Role, Term
 from node.status.status import wal_snapshot
-from node.storage.store import WalStore
+from node.storage.budget import DiskBudget
 from tests.node.rig import MS, SESSION, SNAPSHOTS, batch_of, put_entry
 from tests.node.storage.follower import BUSY, EAGER, LEADER, ME, NEVER, QUIET, SEGMENT, Follower
 
@@ -84,7 +84,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
         follower.append(BUSY, 1, put_entry(1, seq, b"key %d" % (seq % 10), b"x" * 20_000))
     follower.compactor.policy = EAGER
     full = follower.disk.capacity = follower.disk.used() + 100_000
-    follower.store._budget.check_at = 0
+    follower.store.space.check_at = 0
     follower.append(BUSY, 1, b"")
     compactor = follower.compactor
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (0, 1)
@@ -94,7 +94,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
     assert not [name for name in follower.disk.listdir(SNAPSHOTS) if name.endswith(".snap")]
     follower.disk.capacity = None
     follower.clock.now += 1_000 * MS
-    follower.store._budget.check_at = 0
+    follower.store.space.check_at = 0
     follower.run_until_idle()
     follower.turn()
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (1, 1)
@@ -108,7 +108,9 @@ def test_the_log_grows_with_the_state_before_the_next_snapshot(free: int, grown:
     node.append(BUSY, 1, SESSION)
     busy, compactor = node.multi.groups[BUSY], node.compactor
     ends: list[int] = []
-    with patch.object(WalStore, "share_bytes", free):
+    with patch.object(
+        DiskBudget, "share_bytes", property(lambda _: free, lambda *_: None), create=True
+    ):
         for seq in range(1, 300):
             taken = compactor.snapshots_taken
             node.append(BUSY, 1, put_entry(1, seq, b"key %d" % (seq % 50), b"x" * 10_000))
@@ -249,13 +251,13 @@ def test_nothing_is_copied_while_the_disk_is_full(follower: Follower) -> None:
     follower.compactor.policy = EAGER
     follower.compactor._check()
     follower.disk.capacity = follower.disk.used()
-    follower.store._budget.check_at = 0
+    follower.store.space.check_at = 0
     follower.turn()
     assert follower.compactor._copies
     assert not follower.compactor.busy
     assert not follower.store.copying
     follower.disk.capacity = None
-    follower.store._budget.check_at = 0
+    follower.store.space.check_at = 0
     follower.run_until_idle()
     assert follower.store.pinned_segments(QUIET) == 0
 

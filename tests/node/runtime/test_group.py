@@ -208,7 +208,7 @@ def test_more_than_the_uncommitted_budget_is_refused_as_busy(three):
 def fill_disk(node: Node) -> None:
     """Leave no byte of space, and let the log find out."""
     node.disk.capacity = node.disk.used()
-    while not node.store.disk_full:
+    while not node.store.space.disk_full:
         node.runtime.write([write_of(b"x" * 50_000, request_id=1 << 20)])
         node.turn()
         node.sync()
@@ -597,7 +597,7 @@ def test_an_idle_leader_ends_a_lease_but_not_while_its_disk_is_full(alone, is_fu
     grant = commands.encode(commands.request(Grant(2)), session_of(alone), 1, 1)
     alone.runtime.write([write_of(grant)])
     alone.run_until_idle()
-    with patch.object(type(alone.store), "disk_full", is_full):
+    with patch.object(type(alone.store.space), "disk_full", is_full):
         for _ in range(25):
             alone.clock.now += 100 * MS
             alone.run_until_idle()

@@ -14,7 +14,7 @@ from node.raft.messages import TimeoutNow
 from node.raft.types import GroupId, NodeId, Role, Term
 from node.status.status import group_row, row_key
 from node.status.wire import RowTable
-from node.storage.store import WalStore
+from node.storage.budget import DiskBudget
 from node.wire.messages import NodeBeat
 from tests.node.rig import MS, SESSION, read_of, write_of
 from tests.node.town import BEAT, NODES, Town, of_groups
@@ -195,14 +195,14 @@ def test_an_idle_leader_with_a_full_disk_hands_over_once_if_a_quorum_has_space(
     town = Town(3)
     town.run(3_000 * MS)
     assert (town.leader(0), town.all_quiescent()) == (1, True)
-    term, stores = town.terms()[0], [town.cluster[node].multi._ports.store for node in full]
+    term, spaces = town.terms()[0], [town.cluster[node].multi._ports.store.space for node in full]
     take = town.cluster[1].wire.take
     monkeypatch.setattr(
         town.cluster[1].wire,
         "take",
         lambda: [m for m in take() if (type(m), m.to) != (TimeoutNow, deaf)],
     )
-    monkeypatch.setattr(WalStore, "disk_full", property(lambda store: store in stores))
+    monkeypatch.setattr(DiskBudget, "disk_full", property(lambda space: space in spaces))
     town.run(10_000 * MS)
     assert (town.leader(0), town.terms()[0]) == (leader, term + (leader != 1))
 

@@ -80,7 +80,7 @@ class House(Cluster):
         for _ in range(steps):
             for node in self.nodes.values():
                 node.clock.now += STEP_MS * MS
-                if node.store.disk_full:
+                if node.store.space.disk_full:
                     node.store.log.retry()
                 node.sync()
             self.deliver()
@@ -110,7 +110,7 @@ class House(Cluster):
         for _ in range(5):
             SharedDisk.others += self.leader.disk.space("").free - left
             self.pass_time(5)
-        assert all(node.store.disk_full for node in self.nodes.values())
+        assert all(node.store.space.disk_full for node in self.nodes.values())
 
     def read(self) -> object:
         """Ask the leader for the key."""
@@ -221,7 +221,7 @@ def test_a_write_for_which_a_follower_finds_no_room_is_refused_and_reads_go_on(
     house.cut = {3}
     SharedDisk.others = house.leader.disk.space("").room - 1_000
     house.pass_time(5)
-    assert house.leader.store.write_bytes_max < 150_000 < house.leader.disk.space("").free
+    assert house.leader.store.space.write_bytes_max < 150_000 < house.leader.disk.space("").free
     entry = put_entry(house.session, house.acknowledged + 1, b"big", b"x" * 150_000)
     house.leader.runtime.write([write_of(entry)])
     [(_, reply)] = house.replies()

@@ -297,14 +297,14 @@ def test_a_full_disk_is_not_a_failure_and_everything_queued_is_stored_when_space
     for base in range(2, 6):
         rig.append(batch_of(1, base, b"b" * 9_000))
     rig.sync()
-    assert rig.store.disk_full
+    assert rig.store.space.disk_full
     assert rig.store.failure is None
     assert rig.body(1).endswith(b"a" * 5_000), "reads go on"
     assert rig.body(5).endswith(b"b" * 9_000)
     rig.disk.capacity = None
     rig.store.log.retry()
     assert rig.sync()
-    assert not rig.store.disk_full
+    assert not rig.store.space.disk_full
     rig.reopen()
     assert [base for _, base, _ in rig.metas()] == [1, 2, 3, 4, 5]
 
@@ -316,15 +316,15 @@ def test_a_disk_stays_full_until_something_was_stored_and_not_just_tried(rig):
     full(rig)
     rig.append(batch_of(1, 2, b"b" * 60_000))
     rig.sync()
-    assert rig.store.disk_full
+    assert rig.store.space.disk_full
     rig.store.log.retry()
-    assert rig.store.disk_full, "tried, but nothing is stored yet"
+    assert rig.store.space.disk_full, "tried, but nothing is stored yet"
     rig.sync()
     rig.disk.capacity = None
     rig.store.log.retry()
-    assert rig.store.disk_full
+    assert rig.store.space.disk_full
     assert rig.sync() == [2]
-    assert not rig.store.disk_full
+    assert not rig.store.space.disk_full
 
 
 def test_a_disk_that_was_full_for_the_logs_own_work_only_is_not_full_for_ever(rig):
@@ -332,9 +332,9 @@ def test_a_disk_that_was_full_for_the_logs_own_work_only_is_not_full_for_ever(ri
     rig.append(batch_of(1, 1, b"a"))
     rig.sync()
     rig.store.log._committer.state = type(rig.store.log._committer.state).FULL
-    assert rig.store.disk_full
+    assert rig.store.space.disk_full
     rig.store.log.retry()
-    assert not rig.store.disk_full
+    assert not rig.store.space.disk_full
 
 
 # --- what pins segments, and moves ----------------------------------------------------

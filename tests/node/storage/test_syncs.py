@@ -92,8 +92,8 @@ def test_a_sync_without_new_entries_counts_as_a_stall_until_it_ends(cause):
     if cause == "syncs on":
         node.store.log.change_policy(SMALL)
     for now in (SECOND, 3 * SECOND):
-        node.store.look_at_disk(now)
+        node.store.check_disk(now)
     assert node.store.stalled_ns == 2 * SECOND
     node.finish()
-    node.store.look_at_disk(4 * SECOND)
+    node.store.check_disk(4 * SECOND)
     assert node.store.stalled_ns == 0

@@ -671,7 +671,7 @@ class SimNode:
         if failure is not None:
             self._exit(str(failure))
             return
-        if store.disk_full and self._heap.now >= self._retry_at:
+        if store.space.disk_full and self._heap.now >= self._retry_at:
             self._retry_at = self._heap.now + DISK_FULL_RETRY_NS
             store.log.retry()
         if multi.has_backlog:
