@@ -5,11 +5,11 @@ control socket). `kind` names the fault, and `FIELDS` lists its options. The sup
 both check the map with `decode_fault`, which refuses anything unknown.
 
     slow stall fail full short lie at  stay active for some time (`wal.faults.faults`)
-    heal show                        end these faults; show how often they struck
+    heal show                        end these faults; show how often they took effect
     flip                             flips one bit of a segment on the disk
     powercut torn                    end the process (`wal.faults.power_loss`)
 
-Everything here runs on the main thread. The faults themselves strike on the threads of the log.
+Everything here runs on the main thread. The faults themselves take effect on the threads of the log.
 """
 
 from __future__ import annotations
@@ -137,8 +137,8 @@ class DiskState(msgspec.Struct, frozen=True):
     """What a node's status says about its disk faults."""
 
     standing: int = 0
-    bites: int = 0
-    bit_ns: int = -1
+    hits: int = 0
+    hit_ns: int = -1
     """When a fault last took effect (monotonic); -1: never."""
     unsynced: int = 0
     """Bytes that a power cut would lose; 0 without power-loss mode."""
@@ -170,8 +170,8 @@ class DiskFaults:
         """Return the state for the node's status."""
         return DiskState(
             self._board.standing,
-            self._board.bites,
-            self._board.bit_ns,
+            self._board.hits,
+            self._board.hit_ns,
             0 if self._cache is None else self._cache.unsynced_bytes,
             self._board.sync_delay_us,
         )
@@ -183,12 +183,12 @@ class DiskFaults:
 
     def hits(self) -> dict[int, int]:
         """Return how often each recent fault took effect, by its number."""
-        return {report.fault.number: report.bites for report in self._board.reports()}
+        return {report.fault.number: report.hits for report in self._board.reports()}
 
     def name_hits(self) -> None:
         """Name the faults that took effect, a second time. A program's last words may have buried the first line."""
         for report in self._board.reports():
-            if report.bites and report.fault.number:
+            if report.hits and report.fault.number:
                 say(f"disk fault: {_report_line(report)} (fault {report.fault.number})")
 
     def apply(self, args: Mapping[str, Any], log: Log | None) -> dict[str, Any]:
@@ -252,7 +252,7 @@ class DiskFaults:
                     f" names were in memory; {kept}"
                 )
 
-        cache.strike = self.cut_power = cut_power
+        cache.on_moment = self.cut_power = cut_power
         idle = threading.Timer(POWER_CUT_DELAY_S_MAX, cut_power, [None])
         idle.daemon = True
         idle.start()
@@ -295,10 +295,8 @@ def _end(text: str) -> None:
 
 
 def _report_line(report: FaultReport) -> str:
-    times = "1 time" if report.bites == 1 else f"{report.bites:,} times"
-    outcome = (
-        f"took effect {times}, last at the {report.where}" if report.bites else "had no effect"
-    )
+    times = "1 time" if report.hits == 1 else f"{report.hits:,} times"
+    outcome = f"took effect {times}, last at the {report.where}" if report.hits else "had no effect"
     stands = f"{report.left_ms / 1000:.1f} s left" if report.left_ms else "over"
     return f"{report.fault.kind}: {report.fault}: {outcome} ({stands})"
 
@@ -307,8 +305,8 @@ def _encoded(report: FaultReport) -> dict[str, Any]:
     return {
         "kind": report.fault.kind,
         "text": str(report.fault),
-        "bites": report.bites,
-        "bit_ago_ms": report.bit_ago_ms,
+        "bites": report.hits,
+        "bit_ago_ms": report.hit_ago_ms,
         "left_ms": report.left_ms,
         "where": report.where,
     }

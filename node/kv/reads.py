@@ -26,7 +26,7 @@ from node.kv.records import ITEMS, Encoded
 from node.kv.state import Rows, State, without_reserved
 from node.limits import RANGE_REPLY_BYTES_MAX
 
-LOOKED_AT_MAX: Final = 4_096
+SCANNED_MAX: Final = 4_096
 """Keys or events that one query looks at. At 1 to 4 µs each, they do not delay the main loop."""
 READERS_MAX: Final = 4_096
 """Clients whose watchers are counted: more than a node accepts."""
@@ -113,7 +113,7 @@ def _page(state: State, query: ReadPage) -> StoreResult:
     rows = state.rows(query.key, query.end, query.revision)
     if isinstance(query, ReadUserPage):
         rows = without_reserved(rows, query.key, query.end)
-    found, next_key = read_page(rows, LOOKED_AT_MAX)
+    found, next_key = read_page(rows, SCANNED_MAX)
     items = found[: max(0, query.wanted)]
     if query.keys_only:
         items = list(map(without_value, items))
@@ -138,7 +138,7 @@ def _events(state: State, query: ReadEvents) -> StoreResult:
         if event.item.mod_revision != revision:
             revision = event.item.mod_revision
             skip = 0
-        if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
+        if count == SCANNED_MAX or size > RANGE_REPLY_BYTES_MAX:
             return StoreResult(state.revision, events=events, next_event=(revision, skip))
         skip += 1
         if query.key <= event.item.key < bound:

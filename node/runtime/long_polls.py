@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.kv.model import ReadEvents, pack, upper_bound, waiting_query
-from node.kv.reads import LOOKED_AT_MAX
+from node.kv.reads import SCANNED_MAX
 from node.kv.state import State
 from node.raft.types import FOREVER
 from node.wire.client import ReadRequest
@@ -26,7 +26,7 @@ from wal.common.quantities import MS
 
 PARKED_MAX: Final = 4_096
 """To compare so many reads with a batch takes about 1 ms, and their keys take at most 100 MiB."""
-_COMPARED_MAX: Final = 4 * LOOKED_AT_MAX
+_COMPARED_MAX: Final = 4 * SCANNED_MAX
 """After a batch with more events, all reads end. Then their clients read through the events in pages."""
 
 
@@ -133,6 +133,6 @@ def _has_news(state: State, query: ReadEvents, bound: bytes) -> bool:
         return True
     for count, event in enumerate(state.history.since(query.revision)):
         # After so many events of other keys, the answer tells the client where to continue.
-        if count == LOOKED_AT_MAX or query.key <= event.item.key < bound:
+        if count == SCANNED_MAX or query.key <= event.item.key < bound:
             return True
     return False

@@ -79,6 +79,6 @@ def test_the_sync_time_is_no_fault_and_outlasts_healing(monkeypatch):
     board.heal()
     for operation in ("write", "sync"):
         board.before(operation, "wal/1")
-    assert (slept, board.bites, board.standing, board.armed) == ([0.004] * 2, 1, 0, True)
+    assert (slept, board.hits, board.standing, board.armed) == ([0.004] * 2, 1, 0, True)
     board.delay_syncs(0)
     assert not board.armed

@@ -77,7 +77,7 @@ def test_closing_does_not_wait_for_a_thread_that_was_stopped_in_a_sync(tmp_path,
         f"log = wal.open_wal(place, 'driver={driver}', fs=fs); log.append(b'kept');"
         " board.set(DiskFault('stall', 600_000));"
         " threading.Thread(target=log.append, args=[b'stalled'], daemon=True).start();"
-        " any(iter(lambda: board.bites, None))"
+        " any(iter(lambda: board.hits, None))"
     )
     assert run(tmp_path, before, "log.close()") == "done\n"
     assert records(tmp_path)[0] == b"kept"

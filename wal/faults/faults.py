@@ -118,8 +118,8 @@ class FaultReport(msgspec.Struct, frozen=True):
     """The state of a fault: the proof that it took effect, or that it did not."""
 
     fault: DiskFault
-    bites: int
-    bit_ago_ms: int
+    hits: int
+    hit_ago_ms: int
     """Time since it last took effect; -1: never."""
     left_ms: int
     """0: it is over."""
@@ -168,9 +168,9 @@ class FaultBoard:
         """Is told `armed` under the lock, and after `emulate`, for operations that run in another process."""
         self.usual_place = ""
         """If set, the points of this directory also cover every directory that has no points of its own."""
-        self.bites = 0
+        self.hits = 0
         """How often any fault has taken effect since the start."""
-        self.bit_ns = -1
+        self.hit_ns = -1
         """When a fault last took effect, on the clock; -1: never."""
         self.has_lied = False
         """Whether any sync was skipped since the start."""
@@ -390,9 +390,9 @@ class FaultBoard:
                 return False
             state.hits += 1
             state.last_hit_ns = self._clock()
-            self.bit_ns = state.last_hit_ns
+            self.hit_ns = state.last_hit_ns
             state.where = f"{operation} of {path.rsplit('/', 1)[-1]}"
-            self.bites += 1
+            self.hits += 1
             is_used_up = 0 < fault.times <= state.hits
             state.is_over = is_used_up and not state.waits  # a stall stays active while it lasts
             is_first_hit = state.hits == 1

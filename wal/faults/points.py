@@ -1,4 +1,4 @@
-"""The operations and points at which a disk fault can strike (`wal.faults.faults`)."""
+"""The operations and points at which a disk fault can take effect (`wal.faults.faults`)."""
 
 from typing import Final, Literal, get_args
 

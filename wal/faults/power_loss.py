@@ -18,7 +18,7 @@ one. `tear` is the other kind of cut: a drawn part of all that reaches the disk.
 "Below" is the real file system under the journal.
 
 **A power cut should hit a busy disk.** Most of the time everything is synced, and a cut then proves nothing.
-So the caller that cuts the power sets the callback `strike`. It is called after each write, and at the start of
+So the caller that cuts the power sets the callback `on_moment`. It is called after each write, and at the start of
 each sync, while the data is still only in the journal. No thread holds the lock while the disk syncs.
 
 A file opened with `FileMode.dsync` is synced after each write, whole; `FileMode.direct` goes through
@@ -165,7 +165,7 @@ class WriteBackFilesystem:
         self._steps: dict[str, list[_Step]] = {}
         """Changes of names by directory."""
         self._weight = 0
-        self.strike: Callable[[Moment], None] = lambda _: None
+        self.on_moment: Callable[[Moment], None] = lambda _: None
         """Called within `power_off` if there is something to lose. To cut the power, it must end the
         process."""
 
@@ -241,7 +241,7 @@ class WriteBackFilesystem:
         """See `Filesystem.sync_dir`."""
         with self._lock:
             if self._steps.get(path):
-                self.strike("mid-sync")
+                self.on_moment("mid-sync")
             made = self._name_below(path)
         for inode, file in made:
             file.datasync()
@@ -268,7 +268,7 @@ class WriteBackFilesystem:
             inode.size = entry.offset if entry.cut else max(inode.size, end)
             self._weight += entry.weight
             if entry.weight:
-                self.strike("mid-write")
+                self.on_moment("mid-write")
             if self._weight > JOURNAL_BYTES_MAX:
                 self._spill()
 
@@ -287,7 +287,7 @@ class WriteBackFilesystem:
         """Make a file's content durable. This waits for the disk without the lock."""
         with self._lock:
             if any(inode.dirty()):
-                self.strike("mid-sync")
+                self.on_moment("mid-sync")
             inode.flush()
             self._weight = self.unsynced.size
             below = inode.below

@@ -139,8 +139,8 @@ class HostDisk:
         """Add the faults and the tracer's figures to a status. The log in `snapshot` counts if it has segments."""
         state, snapshot = self.faults.state(), with_disk_use(snapshot, self.faults.emulated)
         wal = replace(
-            snapshot.wal, faults=state.standing, fault_bites=state.bites,
-            fault_bit_ns=-1 if state.bit_ns < 0 else state.bit_ns - self._started_ns,
+            snapshot.wal, faults=state.standing, fault_bites=state.hits,
+            fault_bit_ns=-1 if state.hit_ns < 0 else state.hit_ns - self._started_ns,
         )  # fmt: skip
         strikes = (*snapshot.strikes, *self.faults.hits().items())
         if self._watched is None:

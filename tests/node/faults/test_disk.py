@@ -113,7 +113,7 @@ def test_faults_stand_are_told_and_are_healed(config: NodeConfig) -> None:
     assert disk.state().standing == 1
     [told] = disk.apply({"kind": "show"}, log)["faults"]
     assert told["kind"] == "slow"
-    assert told["bites"] == disk.state().bites >= 1
+    assert told["bites"] == disk.state().hits >= 1
     assert told["left_ms"] > 0
     [line] = disk.apply({"kind": "heal"}, log)["lines"]
     assert "last at the sync of 00000001.wal" in line
@@ -151,7 +151,7 @@ def test_a_flip_is_drawn_by_its_seed_within_what_is_durable(config: NodeConfig) 
 
 def test_a_log_of_nothing_has_no_bit_to_flip(config: NodeConfig) -> None:
     disk = DiskFaults(config, OsFilesystem())
-    assert disk.state().bit_ns == -1
+    assert disk.state().hit_ns == -1
 
     young = SimpleNamespace(segment_bytes=1 << 20, stats=lambda: SimpleNamespace(durable=0))
     with pytest.raises(FaultError, match="the log has no durable data"):

@@ -104,7 +104,7 @@ def test_a_watch_gets_all_deletes_at_one_revision_or_is_told_that_they_are_lost(
 def test_a_page_of_the_past_undoes_only_its_own_part_of_a_large_change(monkeypatch):
     monkeypatch.setattr("node.kv.machine.MemoryEngine", Counting)
     monkeypatch.setattr("node.kv.state.UNDONE_KEYS", 45)
-    monkeypatch.setattr("node.kv.reads.LOOKED_AT_MAX", 40)
+    monkeypatch.setattr("node.kv.reads.SCANNED_MAX", 40)
     replicas = filled(history_bytes=1 << 20)
     engine = replicas.machines[0].state.engine
     counts = [engine.rows]

@@ -38,7 +38,7 @@ def chunks_of(machine):
 
 @pytest.fixture
 def short_pages(monkeypatch):
-    monkeypatch.setattr("node.kv.reads.LOOKED_AT_MAX", 2)
+    monkeypatch.setattr("node.kv.reads.SCANNED_MAX", 2)
 
 
 def test_past_revisions_and_events_tell_the_same_story_as_the_present_did(short_pages):

@@ -11,7 +11,7 @@ from cluster.external.proxy.client_rules import MARKER_KEY
 from node.dlog.catalog import CATALOG_KEY
 from node.kv import commands
 from node.kv.model import Alarm, Compare, Delete, Put, ReadUserPage, RefusedError, Select, Txn
-from node.kv.reads import LOOKED_AT_MAX
+from node.kv.reads import SCANNED_MAX
 from node.kv.reserved import Scope, is_reserved
 from tests.support.replicas import ALL, Replicas
 
@@ -105,7 +105,7 @@ def test_etcd_requests_get_the_answers_of_a_map_without_reserved_keys(seed):
 
 def test_a_page_ends_in_time_even_if_all_its_keys_are_reserved():
     replicas = holding([b"z"])
-    puts = (commands.put(TENURES + b"%d" % n, b"") for n in range(LOOKED_AT_MAX + 1))
+    puts = (commands.put(TENURES + b"%d" % n, b"") for n in range(SCANNED_MAX + 1))
     replicas.apply(*map(replicas.entry, puts))
     first = replicas.read(ReadUserPage(*ALL, 0, 9))
     second = replicas.read(ReadUserPage(first.next_key, b"\0", 0, 9))

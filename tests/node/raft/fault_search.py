@@ -58,7 +58,7 @@ class Operation:
             group.step()
         group.wish = self.wish
         if self.successor:
-            group.write([leader])  # the successor must catch up first
+            group.write(leader)  # the successor must catch up first
             refusal = leader.policy.transfer(self.successor, Reason.REQUEST, group.time_of(leader))
             assert refusal is None
         return group
@@ -151,7 +151,7 @@ def inject(group: TimedGroup, number: NodeId, fault: str) -> None:
     elif fault == SNAPSHOT:
         node.save_snapshot(snapshot_end(node))
     elif fault == READ:
-        group.read([node])
+        group.read(node)
     else:
         group.stop(number)
         if fault == RESTART:

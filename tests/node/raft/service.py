@@ -178,12 +178,12 @@ class CoreRun:
         if state.hands_over or not membership.may_vote(leader.config.node):
             return "the leadership transfer does not end"
         if self._written is None or self._written.meta.term != state.term:
-            self._written = group.write([leader])
+            self._written = group.write(leader)
             group.granted.clear()
             self._deliver()
         members = {n: node for n, node in group.running.items() if n in membership.members}
         for number in sorted(members.keys() - group.granted):
-            group.read([members[number]])
+            group.read(members[number])
         self._deliver()
         for number, node in members.items():
             if node.core.commit < max(self._written.meta.base_index, state.commit):
@@ -223,7 +223,7 @@ class CoreRun:
         leader = self.group.leader
         if leader is None or leader.core.hands_over:
             return
-        self.group.write([leader])
+        self.group.write(leader)
         self._deliver()
         state, disk = leader.core, leader.disk
         disk.snapshot = state.log.snapshot = LogStart(state.commit, state.log.term_at(state.commit))

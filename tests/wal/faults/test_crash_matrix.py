@@ -68,7 +68,7 @@ class CrashAtAPoint(Lives):
         seed = self.rng.randrange(1 << 30)
         self.board.set(DiskFault("at", 1, odds=odds, seed=seed, point=point, effect="kill"))
         assert any(self._live() for _ in range(LIVES_MAX)), "the point is never reached"
-        assert self.board.bites == 1
+        assert self.board.hits == 1
         self.board.heal()
         self._restart()
         self._restart()

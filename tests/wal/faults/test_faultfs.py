@@ -44,7 +44,7 @@ def test_without_a_fault_everything_passes_through(rig: Rig) -> None:
     rig.fs.unlink(rig.path("b"))
     assert not rig.fs.exists(rig.path("b"))
     assert not rig.board.armed
-    assert rig.board.bites == 0
+    assert rig.board.hits == 0
 
 
 def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
@@ -55,7 +55,7 @@ def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
     assert file.size() == 0
     file.pwritev([b"x"], 0)
     [report] = rig.board.reports()
-    assert (report.bites, report.bit_ago_ms, report.left_ms) == (1, 0, 0)
+    assert (report.hits, report.hit_ago_ms, report.left_ms) == (1, 0, 0)
     assert report.where == "write of a"
     assert not rig.board.armed, "a fault that is over costs nothing"
     assert rig.told == [f"fail: {report.fault}; it took effect at the write of a"]
@@ -83,7 +83,7 @@ def test_an_eio_bites_the_operation_it_is_for_and_no_other(rig: Rig, operation: 
                 step()
             board.heal()
         step()
-    assert board.bites == 1
+    assert board.hits == 1
 
 
 def test_a_fault_expires_by_itself(rig: Rig) -> None:
@@ -100,7 +100,7 @@ def test_a_fault_expires_by_itself(rig: Rig) -> None:
 def test_a_fault_that_never_bit_is_reported_so(rig: Rig) -> None:
     rig.board.set(DiskFault("fail", 100, on="sync"))
     [report] = rig.board.heal()
-    assert (report.bites, report.bit_ago_ms) == (0, -1)
+    assert (report.hits, report.hit_ago_ms) == (0, -1)
 
 
 def test_a_full_disk_takes_its_quota_a_prefix_and_no_file(rig: Rig) -> None:
@@ -239,7 +239,7 @@ def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
     began = time.monotonic()
     file.datasync()
     assert time.monotonic() - began >= 0.03
-    assert board.bites == 1
+    assert board.hits == 1
 
 
 @pytest.mark.parametrize("for_ms", [100, 600_000], ids=["expires", "is healed"])
@@ -248,7 +248,7 @@ def test_a_delay_ends_with_its_fault(tmp_path: Path, for_ms: int) -> None:
     board.set(DiskFault("slow", for_ms, delay_ms=60_000, times=1))
     thread = threading.Thread(target=file.datasync, daemon=True)
     thread.start()
-    while thread.is_alive() and not board.bites:
+    while thread.is_alive() and not board.hits:
         thread.join(0.001)
     if for_ms > 100:
         board.heal()
@@ -267,11 +267,11 @@ def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
 
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
-    while not board.bites:
+    while not board.hits:
         assert not done.wait(0.001)
     assert not done.wait(0.02)
     [report] = board.heal()
-    assert report.bites == 1
+    assert report.hits == 1
     assert done.wait(20)
     thread.join()
 
@@ -281,7 +281,7 @@ def test_a_stall_ends_by_itself(tmp_path: Path) -> None:
     board.set(DiskFault("stall", 30))
     file.datasync()
     file.datasync()
-    assert board.bites == 1
+    assert board.hits == 1
     assert board.standing == 0
 
 
@@ -308,7 +308,7 @@ def test_every_point_is_met_and_named(rig: Rig, point: str) -> None:
 
     with pytest.raises(Killed, match=point):
         meet_all()
-    assert board.bites == 1
+    assert board.hits == 1
 
 
 def test_before_and_after_a_point_differ(rig: Rig) -> None:
@@ -325,7 +325,7 @@ def test_before_and_after_a_point_differ(rig: Rig) -> None:
 def test_a_point_of_another_directory_is_not_met(rig: Rig) -> None:
     rig.board.set(DiskFault("at", 1000, point="snap.create.before", effect="error"))
     rig.fs.open(rig.path("a"), create=True)
-    assert rig.board.bites == 0
+    assert rig.board.hits == 0
 
 
 def test_a_flipped_bit_is_flipped_and_flips_back(rig: Rig) -> None:

@@ -44,7 +44,7 @@ def _files(disk):
 def test_an_error_strikes_only_its_kind_of_operation(on, disk):
     disk.board.set(DiskFault("fail", LONG_MS, on=on))
     assert run(disk, EVERY_CALL) == f"{on} EIO\n"
-    assert disk.board.bites == 1
+    assert disk.board.hits == 1
 
 
 @pytest.mark.long(1)
@@ -94,7 +94,7 @@ def test_a_copy_of_an_empty_file_needs_no_space(disk):
     (disk.root / "empty").touch()
     disk.board.set(DiskFault("full", LONG_MS))
     source = "print(os.sendfile(os.open('f', 1), os.open('empty', 0), None, 1 << 30))"
-    assert (run(disk, source), disk.board.bites) == ("0\n", 0)
+    assert (run(disk, source), disk.board.hits) == ("0\n", 0)
 
 
 @pytest.mark.long(1, core=True)
@@ -134,7 +134,7 @@ def test_a_stalled_sync_holds_only_its_own_thread(end, disk):
         print("made")
     """
     with running(disk, source, stdin=subprocess.PIPE) as child:
-        until(lambda: disk.board.bites)
+        until(lambda: disk.board.hits)
         print(file=child.stdin, flush=True)
         assert child.stdout.readline() == "made\n"
         assert (disk.figures().syncs, disk.figures().oldest_ns > 0) == (0, True)
