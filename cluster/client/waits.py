@@ -7,7 +7,7 @@ window nor a route with other requests.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.client.pipeline import Pipeline
 from cluster.client.request import Flight, Pending, ReadFlight
@@ -35,6 +35,7 @@ class WaitPipeline(Pipeline):
     """How many more requests may leave before `_refill_at`."""
     _refill_at = 0
 
+    @override
     def poll(self, now: int) -> None:
         """Do what `Pipeline.poll` does, but send at most `_SENT_PER_MS` requests in a millisecond."""
         if now >= self._refill_at:
@@ -42,35 +43,43 @@ class WaitPipeline(Pipeline):
             self._refill_at = now + MS
         super().poll(now)
 
+    @override
     def next_event(self) -> int:
         """Return when to poll next. If this millisecond's requests are used up, that includes its end."""
         event = super().next_event()
         return event if self._room else min(event, self._refill_at)
 
+    @override
     def _timed(self) -> list[Flight]:
         """Return all awaited requests: the answers have no order, so every clock runs."""
         return list(self._read_window.awaited.values())
 
+    @override
     def _may_send(self) -> bool:
         return self._room > 0
 
+    @override
     def _send(self, flights: Sequence[Flight], now: int) -> None:
         self._room -= len(flights)
         super()._send(flights, now)
 
+    @override
     def _next_reads(self) -> Sequence[Flight]:
         """Build a request for the next read alone, unless `WAITS_MAX` are in flight."""
         if not self.reads or len(self._read_window.flights) >= WAITS_MAX:
             return ()
         return [ReadFlight([self.reads.popleft()], self._mode)]
 
+    @override
     def _timeout(self, flight: Flight) -> int:
         """Return the usual timeout, plus the time for which the node may park the read."""
         waits = (wait_ns(read.subject) for read in flight.live() if isinstance(read, Pending))
         return max(waits, default=0) + super()._timeout(flight)
 
+    @override
     def _learn_answer_time(self, window: Window, flight: Flight, request_id: int, now: int) -> None:
         """Learn nothing: the time of an answer says nothing about the node."""
 
+    @override
     def _restart_clock(self, window: Window, answered_id: int, now: int) -> None:
         """Leave the clocks alone: no parked read waits for the answer to another."""

@@ -45,7 +45,7 @@ class _Timetable(Schedule):
     """A schedule in which each operation has its own time."""
 
     def take(self, first: int, count_max: int, now: int) -> Iterator[int]:
-        """See `Schedule`."""
+        """See `Schedule`. This must stay lazy: observers read the time of each operation between two steps."""
         for number in range(first, first + count_max):
             due = self.due_ns(number, now)
             if due > now or due >= self.end_ns:

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster.client.api import AsyncClient, Client
-from cluster.client.bulk import BulkResult
+from cluster.client.bulk import BulkResult, PutList
 from cluster.client.connections import Endpoints
 from cluster.client.core import group_of
 from cluster.client.future import ClientFuture
@@ -126,6 +126,15 @@ def test_groups_open_their_own_sessions_and_are_served_side_by_side():
         assert len(result.revisions) == 4
         with pytest.raises(DefiniteError, match="different groups"):
             client.batch([commands.put(key, b"") for key in keys])
+
+
+def test_a_put_and_a_later_bulk_of_one_turn_keep_their_order(client):
+    client.put(b"k", b"")
+    deadline = time.monotonic_ns() + 10**10
+    put = ClientFuture(commands.put(b"k", b"first"), deadline, None, None)
+    bulk = ClientFuture(PutList([(b"k", b"second")]), deadline, None, None)
+    client._engine.submit([put, bulk])
+    assert put.result().revision < bulk.result()[0].revision
 
 
 def test_large_values_survive(client):

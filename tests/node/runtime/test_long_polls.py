@@ -169,3 +169,15 @@ def test_compacted_events_before_a_hole_in_the_history_are_not_served(desk):
     desk.put(b"k", b"after")
     with pytest.raises(ValueError, match="compacted"):
         desk.result(desk.wait(b"k"))
+
+
+def test_the_answer_to_one_parked_read_does_not_restart_the_timeout_of_another(desk):
+    for key in (b"answered", b"silent"):
+        query = ModelQuery(pack(ReadEvents(key, b"", 2, wait_ms=1_000)))
+        desk.core.submit_read(query, desk.now, desk.now + 60_000 * MS)
+    desk.run()
+    sent_at = desk.now
+    desk.run(500)
+    desk.put(b"answered")
+    desk.run(200)
+    assert desk.core.next_deadline() == sent_at + 1_250 * MS
