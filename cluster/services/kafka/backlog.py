@@ -19,7 +19,7 @@ from __future__ import annotations
 import secrets
 from collections import deque
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import count, takewhile
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -125,7 +125,8 @@ class _Backlog:
         self._waiting: deque[_Held] = deque()
         self._term = self._total = self._stored = self._taken = self._progress_at = 0
         self._others: dict[tuple[Origin, int], int] = {}
-        """By origin and checksum: the records of other batches that may lie behind `end`, the oldest first."""
+        """The records of other batches that may lie behind `end`, the oldest first. `track` makes the keys."""
+        self._attempt_numbers = count()
         self._has_sequencer = True
         """False while the sequencer of `_term` may be gone."""
 
@@ -137,7 +138,10 @@ class _Backlog:
         return bool(self._waiting) and self._waiting[0].offset is not None
 
     def track(self, request: m.Append, records: int, outcome: Future[m.Reply]) -> None:
-        key, others = (request.origin, request.crc), self._others
+        # A retry with a producer id is stored only once. Without an id, each attempt may be stored, even an equal one.
+        number = request.crc if request.origin.producer else next(self._attempt_numbers)
+        key = (request.origin, number)
+        others = self._others
         was_in_doubt, others[key] = key in others, records
         if len(others) > _OTHERS_MAX:
             del others[next(iter(others))]

@@ -274,8 +274,10 @@ class Records:
                 else:
                     if pipeline.ahead:  # those batches may be refused, and sent again
                         await last_ended
+                    # With acks=0 the next batch waits for this one's end, so that only one can be in doubt.
+                    may_follow = sent if acks else LoopFuture[None]()
                     work = await self._append_without_id(
-                        pipeline, work, batch.records, timeout, sent
+                        pipeline, work, batch.records, timeout, may_follow
                     )
                 if acks == -1 and batch.log is not None:
                     await self._leaders.replicated(batch.log, partition, timeout)

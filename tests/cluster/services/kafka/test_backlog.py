@@ -10,7 +10,8 @@ from kafka import errors
 from cluster.common.files.early_acks import end_early_acks, read_early_acks, records_written
 from cluster.emulator.status.brokers import BrokerSessions
 from cluster.services.kafka import backlog
-from node.dlog.messages import Append
+from node.dlog.loop import Future
+from node.dlog.messages import Append, Done
 from node.dlog.producers import ProducerState, Written
 from node.dlog.records import SEQUENCES, Origin, Record, pack, unpack_records
 from node.dlog.refusals import Problem
@@ -216,3 +217,13 @@ def test_the_size_limit_applies_again_in_the_codec_of_the_topic(desk):
     desk.configure(configs=(("compression.type", "uncompressed"), ("max.message.bytes", "400")))
     found = desk.send(plain(bytes(500), codec=1))
     assert found["error_code"] == errors.MessageSizeTooLargeError.errno
+
+
+def test_the_answer_to_one_of_two_equal_batches_leaves_the_other_in_doubt(desk):
+    payload = pack([Record(b"equal")])
+    request = Append(0, Origin(), crc32c(payload), payload)
+    first, second = Future(), Future()
+    desk.backlogs.track(request, 1, first)
+    desk.backlogs.track(request, 1, second)
+    first.set(Done(0))
+    assert sum(desk.backlogs._of(0)._others.values()) == 1
