@@ -575,6 +575,15 @@ def user_ids(open_to: str) -> dict[str, int | None]:
     return {user: id_of(user) for user in open_to.split(",")}
 
 
+def policy_document(policy: SyncPolicy) -> dict[str, Any]:
+    """Encode a log policy for JSON. The commit delay's fields are optional in the format, and left out at their defaults."""
+    document = asdict(policy)
+    for name in ("commit_delay_us", "commit_siblings"):
+        if document[name] == getattr(SyncPolicy(), name):
+            del document[name]
+    return document
+
+
 def policy_from(document: Mapping[str, Any]) -> SyncPolicy:
     """Decode a log policy from JSON. Raises `ConfigError`."""
     defaults = asdict(SyncPolicy())

@@ -39,7 +39,7 @@ from cluster.emulator.kind.declared import DeclaredFault
 from cluster.emulator.kind.names import DEFAULT_KIND, kind_of
 from cluster.emulator.kind.parts import Part, describe_sizes
 from cluster.emulator.kind.protocol import FREE_SETTINGS, NodeKind
-from node.config import ConfigError, NodeConfig, NodeSettings, policy_from
+from node.config import ConfigError, NodeConfig, NodeSettings, policy_document, policy_from
 from wal.arguments import expand_home
 from wal.common import extras
 from wal.policy import SyncPolicy
@@ -280,7 +280,7 @@ class ClusterSpec(NodeSettings):
 
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
-        document = asdict(self) | {"format": SPEC_FORMAT}
+        document = asdict(self) | {"format": SPEC_FORMAT, "wal": policy_document(self.wal)}
         del document["data_dir"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 

@@ -203,3 +203,10 @@ def test_recording_can_be_turned_off_and_on_and_stays_so(tmp_path, home, monkeyp
     assert seen == [64 << 20, 0, 0, 64 << 20, 64 << 20]
     with pytest.raises(CommandError, match="recording_bytes"):
         ClusterSpec(name="a", data_dir=tmp_path, recording_bytes=-1)
+
+
+def test_the_commit_delay_is_stored_only_if_it_was_chosen(tmp_path):
+    usual = ClusterSpec(name="deck", data_dir=tmp_path)
+    assert not [name for name in json.loads(usual.to_json())["wal"] if name.startswith("commit_")]
+    chosen = ClusterSpec(name="deck", data_dir=tmp_path, wal=SyncPolicy(commit_delay_us=0))
+    assert ClusterSpec.from_json(chosen.to_json(), tmp_path).wal.commit_delay_us == 0
