@@ -1,7 +1,7 @@
 """The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
 
 They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters of new groups), `snapshot`,
-`single_step` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
+`hand` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
 `effects`. `node.transport.admin` has the layout. The supervisor's control socket uses it too, and a request there may also
 name the `supervisor` that it is meant for.
 """
@@ -39,7 +39,7 @@ from node.status.puts import PutQuery, find_put
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.store import WalStore
-from node.transport.admin import AdminChannel, AdminError
+from node.transport.admin import AdminChannel, AdminError, Verb
 from node.transport.forwarding import ForwardingChannel
 from node.transport.peers import PeerTransport
 from node.transport.sockets import Socket
@@ -84,7 +84,7 @@ class AdminVerbs:
         self._follow_emulation = follow_emulation
         self._entries = NewestEntries(parts.store)
         self._status_rows = RowTable(row_key, self._group_row)
-        verbs = {
+        verbs: dict[str, Verb] = {
             "status": self._status,
             "stop": self._stop,
             "fault": self._fault,
@@ -100,7 +100,22 @@ class AdminVerbs:
             "put": self._put,
             "effects": self._effects,
         }
-        self.channel = AdminChannel(socket, verbs)
+        self.channel = AdminChannel(
+            socket, {name: self._with_current_timers(verb) for name, verb in verbs.items()}
+        )
+
+    def _with_current_timers(self, verb: Verb) -> Verb:
+        """Return a verb that first postpones held timers.
+
+        Otherwise a held timer would seem to have run since the last turn, and a timer that the verb sets would be
+        postponed by the wait before it.
+        """
+
+        def run(args: Mapping[str, Any], now: int) -> Any:
+            self._single_step.update_timers()
+            return verb(args, now)
+
+        return run
 
     def _traces(self, args: Mapping[str, Any], now: int) -> object:
         """Trace one write in `stride` from now on, and return the traces that have ended."""
@@ -130,7 +145,6 @@ class AdminVerbs:
 
     def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
         """Return the node's status at `now`, with the groups that have changed after the answer `since`."""
-        self._single_step.update_timers()  # else a held timer would seem to have run since the last turn
         source = replace(
             self._source,
             uptime_ns=max(0, now - self._source.started_ns),

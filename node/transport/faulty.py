@@ -157,7 +157,7 @@ class FaultyLinks:
                 self.message_trace.update(frame.number, "left")
                 self._leave(frame)
 
-    # ---- single-stepping----------------------------------------------------------------------
+    # ---- single-stepping ---------------------------------------------------------------------
 
     def held(self) -> list[tuple[Label, bool]]:
         """Return the held messages, and for each whether its receiver can be reached."""
