@@ -9,11 +9,13 @@ many batches. PostgreSQL's `commit_delay` follows the same idea. The log's own t
 it delays the sync after the batches have been built and sent.
 
 Waiting harms any other load, so the leader first needs evidence of a closed loop, which it gets without waiting. Before
-each answer it counts the write requests that it holds. N writers in a closed loop reach the count N again and again,
-and never exceed it. Writes that arrive on a schedule of their own rarely reach their highest count twice.
+each answer it counts the write requests that it holds. N writers in a closed loop reach the count N again and again, in
+a few large batches, and never exceed it. Writes that arrive on a schedule of their own rarely repeat their highest count,
+and if they come evenly, they form many small batches.
 
-The leader then holds a batch until it has N requests, for at most the delay. Two things end that. A count above N is a
-new maximum, which has yet to prove itself. And if the delay runs out, the writers have left, so the counts are forgotten.
+The leader then holds a batch until it has N requests, for at most the delay. A wait *fails* if the delay runs out, because
+the writers have left, or if more than N requests arrive. Regular bursts can imitate a closed loop until they fail this test.
+So after a failed wait the leader forgets its evidence and pauses, twice as long each time.
 """
 
 from __future__ import annotations
@@ -21,14 +23,20 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from node.raft.types import FOREVER
+from node.raft.types import FOREVER, NEVER
 from node.runtime.backlog import Backlog
+from wal.common.quantities import MS
 
 _BYTES_MAX: Final = 128 << 10
 """A larger backlog never waits: its bytes already cost more than the batch itself."""
-_COUNTS_KEPT: Final = 32
+_SAMPLES_KEPT: Final = 32
 _REPEATS_MIN: Final = 10
-"""So many of the kept counts must equal their maximum. With random arrivals, that happens in under 1 of 1,000 windows."""
+"""So many of the kept samples must have the highest count, and a large batch."""
+_BATCHES_MAX: Final = 4
+"""A batch is large if it has at least a quarter of the requests that the leader holds."""
+_PAUSE_NS_MIN: Final = 25 * MS
+_PAUSE_NS_MAX: Final = 6_400 * MS
+"""A load that keeps imitating a closed loop has one delayed batch in this time."""
 
 
 class CommitDelay:
@@ -36,26 +44,37 @@ class CommitDelay:
 
     def __init__(self, delay_ns: int = 0, siblings: int = 0) -> None:
         """Wait for at most `delay_ns` (0: never), and only for `siblings` or more writers."""
-        self._delay_ns = delay_ns
-        self._siblings = siblings
+        self.delay_ns = delay_ns
+        self.siblings = siblings
         self.writers = 0
         """The number of writers in a closed loop; 0 if there is no evidence of one."""
-        self._counts: deque[int] = deque(maxlen=_COUNTS_KEPT)
+        self._samples: deque[tuple[int, bool]] = deque(maxlen=_SAMPLES_KEPT)
+        """For each recent answer: how many requests the leader held, and whether the answered batch was large."""
         self._commit_ns = 0
         """How long the latest batch took, from its proposal to its answer."""
         self._answered_at = 0
         self._ends_at = FOREVER
         """When the present wait is over; FOREVER if there is none."""
+        self._pause_ns = _PAUSE_NS_MIN
+        self._paused_until = NEVER
 
-    def note_answer(self, requests: int, proposed_at: int, now: int) -> None:
-        """Take the number of requests that the leader holds as it answers a batch, including those in that batch."""
-        self._counts.append(requests)
+    def note_answer(self, answered: int, held: int, proposed_at: int, now: int) -> None:
+        """Note that the leader answers a batch with `answered` requests, while it has `held`, these included."""
         self._commit_ns = now - proposed_at
         self._answered_at = now
-        peak = max(self._counts)
-        is_closed_loop = peak >= self._siblings and self._counts.count(peak) >= _REPEATS_MIN
-        if is_closed_loop and self._delay_ns:
+        if not self.delay_ns or now < self._paused_until:
+            return
+        if held < self.siblings and not self._samples:
+            return  # a light load needs no samples
+        self._samples.append((held, _BATCHES_MAX * answered >= held))
+        peak, _ = max(self._samples)
+        repeats = self._samples.count((peak, True))
+        if peak >= self.siblings and repeats >= _REPEATS_MIN:
             self.writers = peak
+            if repeats == _SAMPLES_KEPT:
+                self._pause_ns = _PAUSE_NS_MIN
+        elif self.writers and held > self.writers:
+            self._back_off(now)
         else:
             self.writers = 0
             self._ends_at = FOREVER
@@ -68,23 +87,29 @@ class CommitDelay:
         if self._ends_at == FOREVER:
             # With no batch under way, the missing writers have had their answers, and their time is running.
             began_at = now if proposed else self._answered_at
-            self._ends_at = began_at + self._delay_ns
+            self._ends_at = began_at + self.delay_ns
         left_ns = self._ends_at - now
-        if 0 < left_ns <= self._delay_ns:  # more is left only if the clock was set back
+        if 0 < left_ns <= self.delay_ns:  # more is left only if the clock was set back
             return left_ns
-        self._forget()
+        self._back_off(now)
         return 0
 
     def _is_worth_waiting(self, backlog: Backlog, proposed: int) -> bool:
         """Tell whether writers of the closed loop are missing from the backlog, and can arrive in time."""
-        if backlog.requests >= self.writers or backlog.requests + proposed > self.writers:
+        if backlog.requests + proposed == 1:
+            return False  # it may be a lone writer, which must never wait
+        has_all = backlog.requests >= self.writers
+        has_too_many = backlog.requests + proposed > self.writers
+        if has_all or has_too_many:
             return False
-        if proposed and self._commit_ns > self._delay_ns:
+        if proposed and self._commit_ns > self.delay_ns:
             return False  # their batch will not even be committed before the delay is over
         return backlog.bytes < _BYTES_MAX
 
-    def _forget(self) -> None:
-        """Drop the evidence, because the writers have not come back."""
+    def _back_off(self, now: int) -> None:
+        """Forget the evidence after a failed wait, and collect none for a while."""
         self.writers = 0
-        self._counts.clear()
+        self._samples.clear()
         self._ends_at = FOREVER
+        self._paused_until = now + self._pause_ns
+        self._pause_ns = min(2 * self._pause_ns, _PAUSE_NS_MAX)

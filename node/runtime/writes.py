@@ -92,12 +92,18 @@ class Writes:
 
     def delay_commits(self, delay_ns: int, siblings: int) -> None:
         """Set the commit delay (`node.runtime.commit_delay`); 0 switches it off."""
-        self._commit_delay = CommitDelay(delay_ns, siblings)
+        if (delay_ns, siblings) != (self._commit_delay.delay_ns, self._commit_delay.siblings):
+            self._commit_delay = CommitDelay(delay_ns, siblings)
 
     def hold(self, below_bytes: int, *, is_rationed: bool = False) -> None:
         """Propose nothing while fewer bytes wait, and if rationed, one batch per turn (`node.runtime.backpressure`)."""
         self._hold_below_bytes = below_bytes
         self._is_rationed = is_rationed
+
+    @property
+    def gathered_writers(self) -> int:
+        """For how many writers the commit delay waits; 0 if it does not, as of the last batch."""
+        return self._commit_delay.writers
 
     # ---- admitting -------------------------------------------------------------------------
 
@@ -176,7 +182,7 @@ class Writes:
                 for queued in self.backlog.clear():
                     self._refuse_queued(queued)
             return
-        if self._commit_delay.writers:
+        if self._commit_delay.writers and not self._lease_is_ending(now):
             true_now = self._meter.clock()  # a fault may stop Raft's clock, but not this one
             wait_ns = self._commit_delay.wait_ns(self.backlog, self._proposed_requests, true_now)
             if wait_ns:
@@ -235,9 +241,10 @@ class Writes:
         assert batch.term == meta.term, "`refuse_lost` removes what another leader has replaced"
         if core.outbox.remarks.watched:
             remark(core, "apply", index=meta.last_index, entries=meta.count)
-        requests = self._proposed_requests + self.backlog.requests
-        self._proposed_requests -= len(batch.pieces)
-        self._commit_delay.note_answer(requests, batch.proposed_at, self._meter.clock())
+        answered = len(batch.pieces)
+        held = self._proposed_requests + self.backlog.requests
+        self._commit_delay.note_answer(answered, held, batch.proposed_at, self._meter.clock())
+        self._proposed_requests -= answered
         if self.due_at != FOREVER and not self._commit_delay.writers:
             self.due_at = now  # the backlog waits for a closed loop that this answer has disproved
         self._reply(batch, applied.outcomes)

@@ -2,7 +2,7 @@
 
 `CATALOGUE` is the one table: a metric's name (unit last), kind, help and labels, which snapshot
 section and field holds its value, and etcd's own name where the meaning is equal. The snapshots
-are what `status` on the admin lane answers: plain maps of field name to value
+are what `status` on the admin channel answers: plain maps of field name to value
 on the wire, frozen dataclasses on both sides of it. A test holds the two to each other.
 """
 
@@ -189,6 +189,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("files_prepared_bytes_total", "counter", "The part of those bytes that is zeros, written to prepare segments and reserves.", "writes", "prepared_bytes"),
     MetricSpec("write_requests_total", "counter", "Write requests that the node has answered as the leader of a Raft group.", "writes", "requests"),
     MetricSpec("write_batches_total", "counter", "Raft batches that had those requests.", "writes", "batches"),
+    MetricSpec("write_gathered_writers_count", "gauge", "Writers for which the commit delay has held the latest batches.", "writes", "gathered_writers"),
 )  # fmt: skip
 
 
@@ -422,6 +423,8 @@ class WritesSnapshot:
     """The zeros among `file_bytes`, which prepare segments and reserves."""
     requests: int = field(default=0, kw_only=True)
     batches: int = field(default=0, kw_only=True)
+    gathered_writers: int = field(default=0, kw_only=True)
+    """For how many writers the commit delay has held the latest batches of this node's groups."""
 
 
 def find_group(groups: Sequence[GroupSnapshot], group: int) -> GroupSnapshot | None:

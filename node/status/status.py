@@ -19,7 +19,6 @@ from node.raft.types import NO_NODE, GroupId, NodeId
 from node.runtime.failure_detector import FailureDetector
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
-from node.runtime.write_meter import WriteMeter
 from node.status.catch_up_meter import CatchUpMeter
 from node.status.log import log_snapshot
 from node.status.metrics import (
@@ -120,12 +119,14 @@ def snapshot(
         compression=_compression(node.shared.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
-        writes=source.files.divide(writes_snapshot(node.meter, node.meter.file_bytes())),
+        writes=source.files.divide(writes_snapshot(node, node.meter.file_bytes())),
     )
 
 
-def writes_snapshot(meter: WriteMeter, file_bytes: int = -1) -> WritesSnapshot:
+def writes_snapshot(node: MultiRaft, file_bytes: int = -1) -> WritesSnapshot:
     """Return the writes of clients. A simulated node has no files of its own."""
+    meter = node.meter
+    led = [group for group in node.table.active.values() if group.core.leadership is not None]
     p50_ns, p99_ns = meter.times.quantiles(0.5, 0.99)
     return WritesSnapshot(
         meter.acked,
@@ -135,6 +136,7 @@ def writes_snapshot(meter: WriteMeter, file_bytes: int = -1) -> WritesSnapshot:
         file_bytes,
         requests=meter.requests,
         batches=meter.batches,
+        gathered_writers=sum(group.writes.gathered_writers for group in led),
     )
 
 

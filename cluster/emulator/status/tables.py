@@ -124,13 +124,22 @@ def stopped_partitions(frame: ClusterFrame) -> int:
     return sum(bool(row.problem) for row in partitions(frame))
 
 
-def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) -> list[str]:
+def commit_delay_note(frame: ClusterFrame) -> str:
+    """Return words to put after the sync policy if the commit delay gathers writers now; else nothing."""
+    snapshots = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot]
+    writers = sum(snapshot.writes.gathered_writers for snapshot in snapshots if snapshot.writes)
+    return f", commit delay gathers {writers:,} writers" if writers else ""
+
+
+def knob_lines(
+    knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind, policy_note: str = ""
+) -> list[str]:
     """Name the sync policy in force, and say what the cluster's own load does."""
     lines = []
     if knobs is not None and "sync" in kind.knobs:
         slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
         risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
-        lines.append(f"sync policy: {knobs.policy}{slower}{risk}")
+        lines.append(f"sync policy: {knobs.policy}{policy_note}{slower}{risk}")
     elif knobs is not None and knobs.sync_ms:
         lines.append(f"syncs take {knobs.sync_ms:g} ms longer")
     if knobs is not None and knobs.leader_region:

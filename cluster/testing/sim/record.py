@@ -220,7 +220,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         ),
         wal=wal_snapshot(node.store),
         links=links(node.multi.detector, now),
-        writes=writes_snapshot(node.multi.meter),
+        writes=writes_snapshot(node.multi),
         lag=own_lag(node.multi, now),
         hardware=node.hardware_use(),
         fetch_bytes=fetch.got if fetch else 0,

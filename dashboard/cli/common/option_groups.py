@@ -80,7 +80,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         COMMON: "--load --sync --nodes --value-bytes --rate",
         "The load": "--writers --arrivals --client-batching --load-regions --read-percent --read-mode --load-type --partitions --write-quorum --copysets --coordinator",
         "Raft": "--heartbeat-ms --election-ms-min --election-ms-max --stretch --kept-bytes --leader-region",
-        "The disk": "--batch --wait-ms --sync-ms --compression --engine --power-loss --wal",
+        "The disk": "--batch --wait-ms --commit-delay-ms --sync-ms --compression --engine --power-loss --wal",
         **_HARDWARE,
         "A sweep": "--sweep --rounds --svg",
         "Confirmations": "--unsafe --restart",

@@ -128,7 +128,13 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     from cluster.emulator.status.dlog import troubles, without_sequencer
     from cluster.emulator.status.figures import figure_lines, return_lines
     from cluster.emulator.status.symbols import in_ascii
-    from cluster.emulator.status.tables import aligned, headline, knob_lines, status_table
+    from cluster.emulator.status.tables import (
+        aligned,
+        commit_delay_note,
+        headline,
+        knob_lines,
+        status_table,
+    )
 
     shown = in_ascii if ascii_only else str
     width = _terminal_size().columns if sys.stdout.isatty() else None
@@ -139,7 +145,8 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
         )
     if kafka.is_real(frame):
         note(shown(kafka.summary(frame)))
-    knobs = knob_lines(frame.knobs, frame.load, frame.kind) + figure_lines(frame, group)
+    knobs = knob_lines(frame.knobs, frame.load, frame.kind, commit_delay_note(frame))
+    knobs += figure_lines(frame, group)
     knobs += return_lines(frame)
     if frame.emulation:
         from cluster.emulator.status.hardware import hardware_lines

@@ -1,14 +1,17 @@
 """The leader waits for writers in a closed loop, and for nobody else."""
 
 import heapq
+import itertools
 import random
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 from node.hardware.machines import Hardware
 from node.hardware.notation import read_hardware
 from node.raft.types import FOREVER
+from node.runtime.proposer import Proposer
 from tests.node.rig import SMALL, Cluster, put_entry, write_of
 from wal.common.quantities import MS
 
@@ -127,25 +130,63 @@ def test_a_load_at_a_fixed_rate_is_not_held(arrivals, per_step):
     assert load.held_steps == 0
 
 
-def test_a_writer_that_stays_alone_waits_once_and_for_no_longer_than_the_delay():
+@pytest.mark.parametrize(("writers", "held_steps_max"), [(1, 0), (2, DELAY // STEP)])
+def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_once(writers, held_steps_max):
     load = Load()
     load.closed_loop(20)
     load.run(30)
     load.held_steps = 0
-    load.arrive(load.step + 1)
+    load.arrive(load.step + 1, writers)
     load.run(2)
-    assert load.leader.multi.next_deadline <= load.leader.clock.now + DELAY
+    assert load.leader.multi.next_deadline <= load.leader.clock.now + DELAY or writers == 1
     load.run(150, comes_back_after=2)
-    assert load.held_steps <= DELAY // STEP
-    assert load.batches[-5:] == [1] * 5
+    assert load.held_steps <= held_steps_max
+    assert load.batches[-5:] == [writers] * 5
     assert load.writes.due_at == FOREVER
 
 
-def test_a_lone_write_long_after_a_closed_loop_does_not_wait():
+def test_writes_long_after_a_closed_loop_do_not_wait():
     load = Load()
     load.closed_loop(20)
     load.run(20 + DELAY // STEP)
     load.held_steps = 0
-    load.arrive(load.step + 1)
+    load.arrive(load.step + 1, 2)
     load.run(20)
-    assert (load.held_steps, load.batches[-1]) == (0, 1)
+    assert (load.held_steps, load.batches[-1]) == (0, 2)
+
+
+def test_even_arrivals_with_commits_of_constant_length_are_not_held():
+    load = Load()
+    for step in range(1, 400):
+        load.arrive(step, 3)
+    load.run(400)
+    assert load.held_steps == 0
+
+
+def test_bursts_that_imitate_a_closed_loop_are_held_ever_more_rarely():
+    load = Load()
+    for burst in range(500):
+        load.arrive(1 + 16 * burst, 16 + burst % 2)
+    load.run(16 * 500)
+    merged = [place for place, size in enumerate(load.batches) if size > 17]
+    gaps = [later - earlier for earlier, later in itertools.pairwise(merged)]
+    assert 2 <= len(merged) <= 7
+    assert gaps == sorted(set(gaps))
+
+
+def test_a_change_of_another_setting_keeps_the_evidence():
+    load = Load()
+    load.closed_loop(20)
+    load.leader.multi.use_policy(replace(SMALL, job_records_max=100), Hardware())
+    assert load.writes._commit_delay.writers == 20
+
+
+def test_no_write_is_held_while_a_lease_is_about_to_end():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20)
+    load.held_steps = 0
+    load.arrive(load.step + 1, 2)
+    with patch.object(Proposer, "lease_left_ms", return_value=5):
+        load.run(2)
+    assert load.held_steps == 0

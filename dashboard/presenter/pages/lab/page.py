@@ -22,6 +22,7 @@ from cluster.emulator.status.reads import reading_load
 from cluster.emulator.status.significance import mean_load
 from cluster.emulator.status.stretching import stretch_of
 from cluster.emulator.status.symbols import FAULTS, event_sign
+from cluster.emulator.status.tables import commit_delay_note
 from dashboard.presenter.pages.lab import knobs
 from dashboard.presenter.pages.lab.disks import disk_rows, shows_disks
 from dashboard.presenter.pages.lab.effects import (
@@ -296,7 +297,7 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
     if frame.knobs is None:
         left = [(" this cluster reports no knobs", "dim")]
     elif not KNOBS["sync"].refusal(frame.kind):
-        left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
+        left = [(" in force: ", "dim"), (frame.knobs.policy + commit_delay_note(frame), "strong")]
     if (
         frame.knobs
         and frame.load
