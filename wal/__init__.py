@@ -14,7 +14,10 @@ else:
     # Every package imports `wal.common`, and `raftdeck --help` must not pay for the whole log.
 
     def __getattr__(name: str) -> object:
-        """Import a submodule or an exported name."""
+        """Import a submodule or an exported name when a program first asks for it.
+
+        An exported name is then stored in this module, so that the next access does not come here.
+        """
         if name.isidentifier() and not name.startswith("_") and find_spec(f"{__name__}.{name}"):
             return import_module(f"{__name__}.{name}")
         if name == "__all__" or not name.startswith("_"):

@@ -18,9 +18,10 @@ def wrong_type(name: str, wanted: str, value: object) -> TypeError:
 
 
 def as_bytes(name: str, value: Any) -> bytes:
-    """Return the bytes of any buffer.
+    """Return the content of any buffer as `bytes`. `name` is the argument's name, for the error message.
 
-    Other buffers than `bytes` are copied: their `len` may count items, and their owner may change them.
+    Every type but `bytes` is copied, because its owner may change it, and its `len` may count items instead of
+    bytes.
     """
     if isinstance(value, bytes):
         return value
@@ -34,7 +35,11 @@ def as_bytes(name: str, value: Any) -> bytes:
 
 
 def as_stable(name: str, value: Any) -> bytes | memoryview:
-    """Return bytes that cannot change. This is `as_bytes`, but a contiguous view of `bytes` is not copied."""
+    """Return the content of a buffer in a form that the caller cannot change afterwards.
+
+    A contiguous view of a `bytes` object is immutable already, so it is not copied. Anything else goes to
+    `as_bytes`.
+    """
     is_view_of_bytes = type(value) is memoryview and type(value.obj) is bytes
     if is_view_of_bytes and value.strides == (1,):
         view: memoryview = value
@@ -43,7 +48,7 @@ def as_stable(name: str, value: Any) -> bytes | memoryview:
 
 
 def as_bytes_list(name: str, values: Any) -> list[bytes]:
-    """Return the bytes of each buffer of an iterable."""
+    """Return each buffer of an iterable as `bytes`. Raise TypeError for a single string or buffer."""
     if type(values) is not list:
         is_single_value = isinstance(values, str | bytes | bytearray | memoryview)
         is_iterable = isinstance(values, Iterable) or hasattr(values, "__getitem__")
@@ -76,7 +81,10 @@ def as_number(name: str, value: object) -> float:
 
 
 def as_count(name: str, value: object) -> int:
-    """Return a setting as an integer. It may be written as 1e6, or as infinity."""
+    """Return a size or a count as an integer.
+
+    The user may write it as a float, such as 1e6, which is rounded up. Infinity becomes `sys.maxsize`.
+    """
     if isinstance(value, float) and value >= 0:
         return math.ceil(min(value, sys.maxsize))
     return value if isinstance(value, int) else as_unsigned(name, value)
@@ -95,7 +103,8 @@ def as_path(name: str, value: object) -> str:
 def expand_home(path: str | os.PathLike[str]) -> str:
     """Replace a leading `~` or `~user` by the home directory.
 
-    A path that exists as it is written stays: earlier releases stored data below a directory named `~`.
+    If the path exists literally, it is returned unchanged, because earlier releases did not expand it and stored
+    their data in a directory named `~`.
     """
     text = os.fsdecode(path)
     return os.path.expanduser(text) if text.startswith("~") and not os.path.lexists(text) else text

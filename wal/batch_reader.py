@@ -42,7 +42,10 @@ class BatchReader:
         position_before: Callable[[int], int],
         trimmed: Callable[[], int],
     ) -> None:
-        """`position_before` returns the position of a batch shortly before an index."""
+        """`position_before` returns the position of a batch shortly before an index.
+
+        `trimmed` returns the index up to which the log's owner has removed the records.
+        """
         self._fs = fs
         self._directory = directory
         self._position_before = position_before
@@ -61,6 +64,7 @@ class BatchReader:
         base, records = self._recent
         if 0 <= index - base < len(records):
             return bytes(records[index - base])
+        # The cache does not have the record, so read its batch from the disk.
         for frame in self._frames(index, _LOOKUP_BYTES):  # only the first frame is needed
             _, _, count, _, base, _ = frame.fields
             if count > 1 and index in self._looked_up:
@@ -100,11 +104,11 @@ class BatchReader:
             file = self._fs.open_read(f"{self._directory}/{segment_name(number)}")
             for frame in read_frames(file, number, stop, start=start, chunk_bytes=chunk_bytes):
                 kind, _, count, _, base, size = frame.fields
-                has_records = (
-                    kind == _BATCH and size > 0
-                )  # a batch without a body stands for lost records
+                # A batch without a body is a placeholder for records that a repair has lost.
+                has_records = kind == _BATCH and size > 0
                 if not has_records or base + count <= next_index:
                     continue
+                # The frames that were read so far do not reach this batch, so there is a gap.
                 if base > next_index:
                     break
                 next_index = base + count

@@ -70,6 +70,8 @@ class BlockFile:
         aligned = self._buffer_for(blocks_bytes)
 
         old_bytes = offset - blocks_start
+        # The first block must keep its bytes before `offset`. If this write continues the previous one, they are still
+        # in memory. Otherwise they are read from the file.
         if old_bytes and offset == self._end:
             aligned[:old_bytes] = self._tail
         elif old_bytes:
@@ -87,9 +89,10 @@ class BlockFile:
         self._end = end
 
     def zero_fill(self, offset: int, length: int) -> None:
-        """See `File.zero_fill`. This fills from the next block to the end of the last one.
+        """Write zeros over a range, with both of its ends rounded up to a block boundary.
 
-        If `offset` is inside a block, `pwritev` has filled the rest of that block.
+        If `offset` is inside a block, the rest of that block needs no write, because `pwritev` has padded it with
+        zeros.
         """
         start = _round_up(offset)
         end = _round_up(offset + length)

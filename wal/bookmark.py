@@ -12,6 +12,9 @@ The file is one sector, and is overwritten in place. So a write is atomic, and n
 
 It is synced when it is created, and for the last use. A power cut may leave older content, which is still true but
 proves less.
+
+A position is a segment number and an offset in that segment. The uid of a segment is a random number that all its
+frames carry. To trim a log is to remove its oldest records; a segment without remaining records is released.
 """
 
 from __future__ import annotations
@@ -47,7 +50,10 @@ class Bookmark(NamedTuple):
     trimmed_index: int
 
     def pack(self, segment_uid: int) -> bytes:
-        """Return the content of the file."""
+        """Return the content of the file: two identical copies, each with its CRC.
+
+        `segment_uid` is the uid of the segment that contains `end`.
+        """
         body = _BODY.pack(
             _MAGIC,
             _VERSION,
@@ -88,11 +94,12 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
 def _checked_against_log(
     fs: ReadFilesystem, directory: str, bookmark: Bookmark, uid: int
 ) -> Bookmark:
-    """Return the part of a bookmark that can be trusted. Raise if it belongs to another log.
+    """Return the part of a bookmark that can be trusted. Raise CorruptLogError if it belongs to another log.
 
-    The bookmark belongs to this log if the segment at its end has the stored `uid`. If that segment was
-    released, this cannot be checked, and a foreign trimmed index would delete records. So that index is
-    dropped. The log does not need it, because the frame that released the segment has a later trim.
+    The bookmark belongs to this log if the segment that contains `bookmark.end` has the stored `uid`. If that
+    segment was released, the check is impossible. The trimmed index is then reset to 0, because an index from
+    another log would delete records. Nothing is lost, because the log itself has recorded the later trim that
+    released the segment.
     """
     number = number_of_position(bookmark.end)
     actual_uid = _uid_of(fs, directory, number)
@@ -130,7 +137,11 @@ class BookmarkFile:
         self._uid = 0
 
     def open(self, bookmark: Bookmark) -> None:
-        """Open the file. If it is missing, also since the last call, create it durably with this content."""
+        """Open the file, unless it is open already.
+
+        If the file does not exist, create it atomically with `bookmark` as its content. That also restores a file
+        that was deleted since the last call.
+        """
         path = f"{self._directory}/{BOOKMARK_NAME}"
         if not self._fs.exists(path):
             self.close()

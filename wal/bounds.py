@@ -1,6 +1,10 @@
 """Checks a record before it is queued: is it well formed, and does it fit the log of its group?
 
 A record that a recovery would refuse raises TypeError or ValueError, and the log stays usable.
+
+A group is one of the Raft groups that share the log. A batch is a record with consecutive entries of one group. A
+truncation removes a group's newest entries, and a release removes its oldest, up to the "released index". The
+remaining entries are "live". A live batch may be appended again as a copy, so that its old segment can be freed.
 """
 
 from __future__ import annotations
@@ -46,6 +50,7 @@ def checked_records(records: Iterable[Record]) -> list[Record]:
         if type(header) is not bytes or type(record.body) is not bytes:
             header = as_bytes("header", header)
             stable = Record(header, as_stable("body", record.body))
+        # A header ends in its own CRC, so the CRC over an intact header is always `_RESIDUE`.
         if len(header) != HEADER_BYTES or crc32c(header) != _RESIDUE:
             raise ValueError("a record has an invalid header; make records with batch_record")
         kind = header[_KIND_AT]
@@ -60,7 +65,11 @@ def checked_records(records: Iterable[Record]) -> list[Record]:
 
 
 def bounds_after(fields: Fields, released: int, next_index: int) -> tuple[int, int]:
-    """Return (released index, next index) of a group after a record. ValueError if it does not fit."""
+    """Return a group's (released index, next index) after a batch, a truncation or a release.
+
+    `released` and `next_index` are the values before that record. Raises ValueError if a batch is empty or does not
+    start at `next_index`, or if a truncation lies outside the group's log.
+    """
     kind, group, count, _, index, _ = fields
     if kind == _BATCH:
         if not count:
@@ -99,10 +108,11 @@ def bounds_of_copy(fields: Fields, released: int, next_index: int) -> tuple[int,
 def check_whole_batches(
     fields: Fields, live: range, queued: Sequence[Fields], log: GroupLog
 ) -> None:
-    """Refuse a truncation or release inside a batch, and a copy that differs from its original.
+    """Raise ValueError for a truncation or release that splits a batch, or a copy that differs from its original.
 
-    `live` are the group's indexes before this record. `queued` are the group's records that `log` has not
-    seen. They are newer, so a batch is searched there first.
+    `fields` describes the record to check; if that is a batch, it is a copy. `live` is the range of the group's
+    indexes before this record. `log` knows the group's batches that have left the queue, and `queued` lists the
+    records that are still in it. The queued records are newer, so they are searched first.
     """
     kind, group, count, term, index, size = fields
     # A batch must begin at this index. A release names the last index before it.

@@ -62,7 +62,10 @@ _CANDIDATES: Final = {"crc32c": _from_crc32c, "google-crc32c": _from_google}
 
 
 def choose() -> tuple[str, Checksum]:
-    """Return name and function of the first fast implementation that passes the test."""
+    """Return the name and function of the first fast implementation that is installed and agrees with crcmod.
+
+    If there is none, return crcmod itself.
+    """
     for name, load in _CANDIDATES.items():
         try:
             candidate = load()
@@ -74,9 +77,10 @@ def choose() -> tuple[str, Checksum]:
 
 
 def load() -> None:
-    """Choose the implementation, once. Importing `crc32c` takes 30 ms, which quick commands need not pay.
+    """Choose the implementation, unless one is chosen already.
 
-    A server calls this before it forks or serves.
+    This is not done at import time, because importing `crc32c` takes 30 ms, and many short commands need no
+    checksum. A server calls this before it forks or serves.
     """
     global _active_name, _active_function
     if not _active_name:

@@ -98,6 +98,7 @@ def compress(codec: Codec, body: Buffer) -> bytes | None:
     if codec is Codec.NONE or len(body) < BODY_BYTES_MIN:
         return None
     shrink = _functions(codec).compress
+    # Try a small sample first, so that a large incompressible body costs little time.
     if len(body) >= SAMPLED_FROM:
         sample = _sample(body)
         saved_bytes = len(sample) - len(shrink(sample))
@@ -111,9 +112,10 @@ def compress(codec: Codec, body: Buffer) -> bytes | None:
 
 
 def decompress(codec: Codec, body: Buffer, plain_bytes_max: int) -> Buffer:
-    """Return the plain body, with at most `plain_bytes_max` bytes.
+    """Return the uncompressed form of a stored body.
 
-    Raises FrameError if the stored one is malformed or larger, MissingCodecError.
+    Raises FrameError if a compressed body is malformed or would exceed `plain_bytes_max` bytes, and
+    MissingCodecError if the codec's package is not installed.
     """
     if codec is Codec.NONE:
         return body

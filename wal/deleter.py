@@ -1,6 +1,7 @@
 """Deletes a log's files on a thread of its own, because freeing the blocks of a file can take seconds.
 
-It only gets spare files. Recovery reads none of them, so a crash may leave any of them behind.
+It only gets spare files, which hold no part of the log. Recovery reads none of them, so a crash may leave any of
+them behind. The thread also closes open files, because the last close of a deleted file frees its blocks.
 
 | Event | Effect |
 |---|---|
@@ -43,12 +44,17 @@ class Deleter:
         settle_at_exit(self)
 
     def start(self, *files: str | ReadFile) -> None:
-        """Queue names to delete and files to close, and start the thread. It repeats a deletion that found no space."""
+        """Queue names to delete and open files to close, and start the thread unless it is running.
+
+        The thread ends when a deletion finds no space. A later call, even without arguments, tries that deletion
+        again. Nothing happens while Python exits, because no thread can start then.
+        """
         if is_finalizing():
             return
         with self._changed:
             self.pending += files
-            if self.pending and self.is_settled() and self.failure is None:
+            needs_thread = self.pending and self.is_settled()  # there is work, and no thread runs
+            if needs_thread and self.failure is None:
                 self._thread = threading.Thread(target=self._work, name="wal-delete", daemon=True)
                 try:
                     self._thread.start()
@@ -56,21 +62,26 @@ class Deleter:
                     self._work()
 
     def is_settled(self) -> bool:
-        """See `wal.shutdown.Writer`."""
+        """Tell whether no deleting thread is running (see `wal.shutdown.Writer`)."""
         thread = self._thread  # read once, because the thread clears it when it ends
         return thread is None or not thread.is_alive()
 
     def wait(self, left: int = 0) -> bool:
         """Wait until at most `left` files are pending. Return False if a deletion fails first."""
         if not is_finalizing():
-            self.start()
+            self.start()  # restarts the thread if it has ended for lack of space
             with self._changed:
                 self._changed.wait_for(lambda: len(self.pending) <= left or self.is_settled())
         return len(self.pending) <= left
 
     def close(self) -> None:
-        """Finish the deletions. After a failure, leave the remaining files to the next recovery."""
+        """Wait for the pending deletions.
+
+        If one fails, close the queued open files here, and leave the remaining names for the next recovery to
+        delete.
+        """
         is_finished = self.wait()
+        # If the thread is still alive, as when Python exits, the pending files still belong to that thread.
         if is_finished or not self.is_settled():
             return
         while self.pending:

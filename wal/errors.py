@@ -34,7 +34,7 @@ class FrameError(WalError):
     """
 
     def __init__(self, reason: str, stored: int | None = None, computed: int | None = None):
-        """Take the problem. The two CRCs are added to the text."""
+        """Describe the problem with `reason`. If both CRCs are given, append them to the message."""
         self.stored = stored
         self.computed = computed
         if stored is not None and computed is not None:

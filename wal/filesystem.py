@@ -202,9 +202,10 @@ class _OsFile:
         self._calls = calls
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        """See `File.pwritev`."""
+        """Write all buffers, one after another, from `offset` on. If the system writes only a part, continue."""
         if len(buffers) > files.IOV_MAX:
-            # So many buffers are small, and joining them costs less than a second system call.
+            # One call takes at most IOV_MAX buffers. When there are more, they are small, so joining them
+            # costs less than a second system call.
             buffers = [b"".join(buffers)]
         wanted = sum(map(len, buffers))
         written = os.pwritev(self._fd, buffers, offset)
@@ -223,7 +224,7 @@ class _OsFile:
             written += count
 
     def pread(self, length: int, offset: int) -> bytes:
-        """See `ReadFile.pread`. After a short read, this continues until the end of the file."""
+        """Read `length` bytes at `offset`. After a short read, continue until all are read or the file ends."""
         part = os.pread(self._fd, length, offset)
         if len(part) == length:
             return part
@@ -236,6 +237,7 @@ class _OsFile:
         return b"".join(parts)
 
     def zero_fill(self, offset: int, length: int) -> None:
+        """Write `length` zeros at `offset`, one MiB at a time. Count them, so that metrics can tell them from data."""
         while length > 0:
             step = min(length, len(_ZEROS))
             with ZEROS_WRITTEN.writing(step):
@@ -306,7 +308,7 @@ class OsFilesystem:
         self.calls = Calls()
 
     def open(self, path: str, *, create: bool = False) -> File:
-        """See `Filesystem.open`."""
+        """Open a file for reading and writing. With `create`, make a new file, which must not exist yet."""
         flags = os.O_RDWR | os.O_CLOEXEC
         if create:
             flags |= os.O_CREAT | os.O_EXCL
@@ -321,7 +323,7 @@ class OsFilesystem:
         return self._open_for_writing(path, os.O_RDWR | os.O_CLOEXEC | _flags_of(mode))
 
     def capabilities(self, directory: str) -> frozenset[Capability]:
-        """See `TunableFilesystem.capabilities`."""
+        """Return the optional I/O features that work in `directory`. Each is tried on a temporary file there."""
         found: set[Capability] = set()
         path = f"{directory}/{_PROBE}"
         try:
@@ -369,7 +371,7 @@ class OsFilesystem:
         self.calls.others += 1
 
     def mkdirs(self, path: str) -> None:
-        """See `Filesystem.mkdirs`."""
+        """Create a directory and its missing parents. Sync the parent of each, so that the new name is durable."""
         path = os.path.abspath(path)
         if os.path.isdir(path):
             return
@@ -385,14 +387,17 @@ class OsFilesystem:
         self.calls.others += 3  # open, fsync and close
 
     def space(self, path: str) -> Space:
-        """See `Filesystem.space`."""
+        """Return the free bytes of the disk that holds `path`, and how many of them clients' writes must leave free."""
         disk = os.statvfs(path)
-        if not disk.f_blocks:  # this file system does not count its blocks
+        if not disk.f_blocks:  # this file system reports no size, so treat it as unlimited
             return Space(sys.maxsize, 0)
         return Space.of(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
 
     def lock(self, path: str) -> Lock:
-        """See `Filesystem.lock`. The file holds the owner's pid, for the error text."""
+        """Take an exclusive lock on the file at `path`, or raise LockedError if it is locked already.
+
+        The owner writes its pid into the file, so that the error can name the process.
+        """
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

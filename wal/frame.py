@@ -27,6 +27,9 @@ CRC-32C have the same CRC-32C, so with it the prefix would match any valid heade
 
 A node's configuration has, for each membership change: u64 index, u64 term, u32 length, and the membership.
 The low four bits of `flags` name the codec: 0 none, 1 lz4, 2 zstd (`wal.compression`).
+
+A segment is one file of the log. `segment_uid` is a random number for each use of such a file, so that leftover
+frames in a reused file are recognised. `durable_pos` says how far the log was durable when the frame was built.
 """
 
 from __future__ import annotations
@@ -196,7 +199,7 @@ def flags_of(header: Buffer) -> int:
 
 
 def record_of(header: RecordHeader, body: Buffer = b"") -> Record:
-    """Encode a record around `body`, with its length and CRC."""
+    """Return a record with this header and body. The header's length and CRC are computed from `body`."""
     if not isinstance(header, RecordHeader):
         raise wrong_type("header", "a RecordHeader", header)
     body = as_stable("body", body)
@@ -220,7 +223,10 @@ def batch_record(group: int, term: int, base_index: int, entries: Sequence[Buffe
 
 
 def batch_of_bytes(group: int, term: int, base_index: int, entries: Sequence[bytes]) -> Record:
-    """As `batch_record`, for entries that are known to be `bytes`."""
+    """Encode entries as a batch record: one u32 length for each entry, then the entries.
+
+    Unlike `batch_record`, this does not check or convert the entries, which must be `bytes`.
+    """
     try:
         lengths = Struct(f"<{len(entries)}I").pack(*map(len, entries))
     except error:
@@ -277,7 +283,10 @@ def _entry_lengths(count: int, view: memoryview) -> tuple[int, ...]:
 
 
 def entry_of_batch_body(count: int, body: memoryview, place: int) -> bytes:
-    """Return one entry of a batch body, counted from 0. Raises as `split_batch_body` does."""
+    """Return entry number `place`, counted from 0, of a batch body with `count` entries.
+
+    Raises FrameError if the stored lengths do not match the size of the body.
+    """
     lengths = _entry_lengths(count, body)
     start = count * _LENGTH_BYTES + sum(lengths[:place])
     return bytes(body[start : start + lengths[place]])
@@ -314,9 +323,10 @@ class FramePrefix(NamedTuple):
 
 
 def frame_head(uid: int, sequence: int, durable_pos: int, frame_len: int, header: bytes) -> bytes:
-    """Return prefix and header as they are written: 96 bytes. The frame CRC covers all but both CRCs.
+    """Return the first 96 bytes of a frame: the prefix with its CRC, then the record header.
 
-    `frame_len` counts them and the body, without the padding. This runs once per frame.
+    The frame CRC covers the prefix and the header, without the header's own CRC. `frame_len` is these 96 bytes plus
+    the body, without the padding.
     """
     prefix = _PREFIX.pack(uid, sequence, durable_pos, frame_len)
     frame_crc = crc32c(prefix + header[: -_CRC.size])
@@ -326,10 +336,11 @@ def frame_head(uid: int, sequence: int, durable_pos: int, frame_len: int, header
 def decode_head(
     view: memoryview, offset: int, crc: Checksum
 ) -> tuple[int, int, int, int, int, Fields]:
-    """Return (uid, sequence, durable_pos, frame_len, payload_crc, fields) of a frame, checked.
+    """Decode and check the prefix and record header (96 bytes) of the frame at `offset`.
 
-    This does the work of `decode_prefix` and `RecordHeader.unpack` in one call, because a recovery does
-    it once per frame. The 96 bytes are at `offset`. Raises FrameError, OtherFormatError.
+    Return (uid, sequence, durable_pos, frame_len, payload_crc, fields). `crc` is the CRC-32C function. This does the
+    work of `decode_prefix` and `RecordHeader.unpack` in one call, for speed, because recovery runs it for every
+    frame. Raises FrameError or OtherFormatError.
     """
     (
         uid, sequence, durable_pos, frame_len, frame_crc, magic, version, kind, group, count, term,
@@ -340,7 +351,7 @@ def decode_head(
     if computed != header_crc:
         raise FrameError("header CRC mismatch", header_crc, computed)
     if magic == MAGIC and version != VERSION:
-        # Before the frame CRC: another version may compute that differently, and would look damaged.
+        # Check the version first. Another version may compute the frame CRC differently, and would look damaged.
         raise _unknown_format(magic, version, kind)
     prefix_crc = crc(view[offset : offset + _FRAME_CRC_AT], 0)
     computed = crc(header_without_crc, prefix_crc)

@@ -1,6 +1,8 @@
 """Counts queued records as the user's writes, which is the unit of a policy's batch size.
 
 Each entry of a batch is one write, and so is any other record. An atomic append is one write as a whole.
+
+A "group" here is the records that share one write and sync (group commit). While they wait for more, they "gather".
 """
 
 from __future__ import annotations
@@ -10,9 +12,10 @@ from wal.record_queue import Queue
 
 
 def first_group(queue: Queue, writes_max: int) -> tuple[int, bool]:
-    """Return how many records hold the first `writes_max` writes, and whether that group is full.
+    """Return how many records at the front of the queue form one group, and whether that group is full.
 
-    A record is never split, so one with more writes is a group of its own.
+    A group holds at most `writes_max` writes. It is full if it has that many, or if the next record would exceed the
+    limit. A record is never split, so the first record is taken even if it exceeds the limit alone.
     """
     writes = 0
     previous_handle = None
@@ -29,7 +32,7 @@ def first_group(queue: Queue, writes_max: int) -> tuple[int, bool]:
 
 
 def is_full(policy: SyncPolicy, queue: Queue, queued_bytes: int) -> bool:
-    """Tell whether the queue holds a group that need not wait any longer."""
+    """Tell whether the queued records have reached the policy's limit of bytes or of writes, and need not wait."""
     if policy.gather_bytes and queued_bytes >= policy.gather_bytes:
         return True
     if not policy.gather_records:

@@ -11,6 +11,10 @@ while a group has a batch there.
 
 Recovery may find copies of batches whose originals were in segments that have been released
 (`elsewhere`). It finds them in any order, and `place_copies` puts them in front of the others.
+
+Terms: a group is a Raft group. A batch is a record with consecutive entries, and its base index is that of its first
+entry. A release removes the oldest entries (compaction), and a truncation the newest; the remaining ones are "live".
+The log's files are segments. Each begins with a checkpoint, which summarises every group at that point.
 """
 
 from __future__ import annotations
@@ -98,7 +102,10 @@ class GroupLog:
     # ---- checkpoints -----------------------------------------------------------------------
 
     def checkpoint(self, group: int) -> GroupCheckpoint:
-        """Return the group's part of a segment checkpoint."""
+        """Return this group's summary for the checkpoint of a new segment. `group` is the group's number.
+
+        If the group has no live batch, `first_live` and `last_index` are 0.
+        """
         first_batch = next(iter(self.by_base.values()), None)
         return GroupCheckpoint(
             group=group,
@@ -112,17 +119,18 @@ class GroupLog:
         )
 
     def begin(self, checkpoint: GroupCheckpoint) -> None:
-        """Start from the checkpoint of the oldest segment."""
+        """Initialise the group from the checkpoint of the oldest segment, where recovery starts to read."""
         self.term = checkpoint.term
         self.vote = checkpoint.vote
         self.config = checkpoint.config
         self.released_index = checkpoint.released_index
         self.released_term = checkpoint.released_term
+        # The entries up to this index were written to earlier segments, which are gone.
         self.elsewhere = checkpoint.last_index
         self.last_index = max(checkpoint.last_index, self.released_index)
 
     def agrees_with(self, checkpoint: GroupCheckpoint) -> bool:
-        """Tell whether a later checkpoint matches the records before it."""
+        """Tell whether a segment's checkpoint matches the state that recovery has built from the records before it."""
         return (
             self.term == checkpoint.term
             and self.vote == checkpoint.vote
@@ -135,7 +143,11 @@ class GroupLog:
     # ---- records ---------------------------------------------------------------------------
 
     def take(self, fields: Fields, body: Buffer, position: int) -> int:
-        """Apply one record; return how many entries it adds. FrameError if it does not fit here."""
+        """Apply the record that is stored at `position`, and return how many new entries it adds.
+
+        The record is a batch, a hard state, a truncation or a release. Raises FrameError if it contradicts the
+        earlier records.
+        """
         kind, group, count, term, index, size = fields
         if kind == _BATCH:
             ref = _ref_of((term, index, count, size, position))
@@ -160,13 +172,13 @@ class GroupLog:
         return 0
 
     def place(self, ref: BatchRef) -> None:
-        """Add a batch to the index, and count it in its segment."""
+        """Add a batch to `by_base`, and count it among the live batches of its segment."""
         self.by_base[ref.base_index] = ref
         number = ref.position >> 32  # `number_of_position` without a call: this runs once per batch
         self.segments[number] = self.segments.get(number, 0) + 1
 
     def _leave(self, ref: BatchRef) -> None:
-        """Stop counting a batch in its segment."""
+        """Subtract a batch from the count of live batches in its segment. Forget the segment when none is left."""
         number = number_of_position(ref.position)
         left = self.segments[number] - 1
         if left:
@@ -175,10 +187,11 @@ class GroupLog:
             del self.segments[number]
 
     def _move(self, ref: BatchRef) -> None:
-        """Replace a batch by its copy. Raises FrameError if `ref` is not the copy of a live batch.
+        """Replace a batch by its copy `ref`. Raises FrameError if `ref` is not the copy of a live batch.
 
-        Recovery has not seen an original that was in a released segment. The copy then waits in `copied`
-        for `place_copies`, and can only be compared with an earlier copy.
+        During recovery, the original may have been in a segment that is gone (its indexes are at most `elsewhere`).
+        Such a copy is kept in `copied` until `place_copies` runs. It is compared with an earlier copy of the same
+        batch, if there is one, and otherwise accepted.
         """
         base = ref.base_index
         has_seen_original = base > max(self.elsewhere, self.released_index)
@@ -199,6 +212,7 @@ class GroupLog:
             self._leave(last_batch)
         if batches and next(reversed(batches.values())).last_index >= index:
             raise FrameError(f"a truncation at index {index} is inside a batch")
+        # During recovery, the truncation also removes entries whose segments are gone, so they need no copy.
         self.elsewhere = min(self.elsewhere, index - 1)
         self.last_index = max(min(self.last_index, index - 1), self.released_index)
 
@@ -219,10 +233,10 @@ class GroupLog:
     # ---- the end of a recovery ---------------------------------------------------------------
 
     def place_copies(self) -> tuple[int, int] | None:
-        """End a recovery: index the copies whose originals were in released segments.
+        """At the end of recovery, add to `by_base` the copies whose originals were in segments that are gone.
 
-        These copies must cover all live entries up to `elsewhere`. If they do not, return the first and
-        the last index of the first gap.
+        `elsewhere` is the last index that those segments held, so the copies must cover all live entries up to it.
+        Return None if they do. Otherwise entries are lost: return the first and the last index of the first gap.
         """
         live_copies = [
             ref
@@ -241,7 +255,11 @@ class GroupLog:
         return gap
 
     def _first_gap(self, copies: list[BatchRef]) -> tuple[int, int] | None:
-        """Return the first range of live indexes up to `elsewhere` that the sorted `copies` do not cover."""
+        """Return the first and last index of the first gap that the sorted `copies` leave; None if they leave none.
+
+        They should cover all entries after `released_index` up to `elsewhere`, the last index of the segments that
+        are gone.
+        """
         expected = self.released_index + 1
         for ref in copies:
             if ref.base_index != expected:

@@ -40,7 +40,11 @@ class SegmentWatch:
         return self._seen.number
 
     def check(self, log: Log) -> None:
-        """Raise LostLogError if the file was removed or replaced. Call it once in `INTERVAL_NS`."""
+        """Raise LostLogError if the file of the segment that the log writes to was removed or replaced.
+
+        The first check of a segment remembers the device and inode of its file, and later checks compare with them.
+        The owner calls this every `INTERVAL_NS`.
+        """
         end = log.written
         number = number_of_position(end)
         if not offset_of_position(end):

@@ -23,6 +23,7 @@ class IndexedValues[Value](ValuesView[Value]):
         return reversed(self._values)
 
     def __getitem__(self, index: int) -> Value:
+        """Return the value at `index`, by iterating from the front, or from the back if `index` is negative."""
         if index < 0:
             from_index = islice(reversed(self), -index - 1, None)
         else:

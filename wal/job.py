@@ -61,6 +61,7 @@ class AppendHandle:
         self._waiting: Lock | None = None
         """Held until `wake_waiter`. A lock costs a tenth of an `Event`, and most handles complete before
         anything waits for them."""
+        # A handle with a context of the caller's is reported through `Log.on_complete`, so it needs no lock.
         if context is None or context is OWN_RECORD:
             self._waiting = Lock()
             self._waiting.acquire()
@@ -76,9 +77,10 @@ class AppendHandle:
         return self.synced and self.error is None
 
     def wait(self, timeout_s: float | None = None) -> None:
-        """Wait until complete (not for handles with a context of the caller's).
+        """Wait until the append is complete. Raises the log's error if it fails, or TimeoutError.
 
-        Raises the log's error, or TimeoutError. While a log waits for space, this waits too.
+        On a full disk, this waits until there is space. An append that was given a `context` cannot be waited for,
+        because `Log.on_complete` reports it.
         """
         if self._waiting is None:
             raise ValueError("an append with a context completes through on_complete, not wait()")
@@ -158,7 +160,7 @@ class Head:
         return self.number << 32 | self.offset
 
     def move_to_segment(self, number: int, uid: int, *, filled_to: int) -> None:
-        """Move to the start of a new segment, whose file already has `filled_to` bytes."""
+        """Move the end of the log to the start of a new segment, whose file has `filled_to` bytes allocated already."""
         self.number = number
         self.uid = uid
         self.offset = 0
@@ -167,7 +169,7 @@ class Head:
         self.dirty = 0
 
     def add_frame(self, record: Record, buffers: list[Buffer]) -> None:
-        """Add the frame of a record to `buffers`, and move the head to the end of that frame."""
+        """Append a record's frame (headers, body and padding) to `buffers`, and advance the end of the log past it."""
         length = FRAME_BYTES_MIN + len(record.body)
         headers = frame_head(self.uid, self.sequence, self.durable, length, record.header)
         parts = (headers, record.body, padding_for(length))

@@ -5,6 +5,10 @@ group move at once, before the job is performed.
 
 A job never crosses a segment. If the next record does not fit, the job begins a new segment, and its first
 frame is that segment's CHECKPOINT.
+
+Terms: a frame is a record as it is stored in a segment file, and the "head" is the end of the log. A handle tells a
+caller when its append is complete. A flush is a marker in the queue that writes nothing, but forces a sync. A
+"buffered" log normally skips the sync. The "index" of a Raft group (`GroupLog`) says where its batches are stored.
 """
 
 from __future__ import annotations
@@ -84,7 +88,7 @@ class JobBuilder:
         self.job_bytes_max = policy.bytes_per_job
 
     def needs_new_segment(self) -> bool:
-        """Tell whether the first queued record must begin a new segment."""
+        """Tell whether the first queued record needs a new segment, because none exists or the record does not fit."""
         record, _, _ = self._queue.items[0]
         if record is FLUSH:
             return False
@@ -112,6 +116,7 @@ class JobBuilder:
         assert self.handles, "a job carries at least one record"
         size = head.offset - start
         if size:
+            # If the write goes beyond the allocated part of the file, first extend that part by one step.
             if head.offset > head.filled_to:
                 fill_to = min(head.filled_to + self._pool.fill_step_bytes, self._pool.segment_bytes)
                 operations += prepare_ahead(policy, head, fill_to, size)
@@ -119,6 +124,7 @@ class JobBuilder:
 
         end = head.position
         if policy.commit == "buffered" and not flushes and not self._must_sync:
+            # No sync is needed. At most, ask the kernel to start writing the dirty pages.
             operations += write_behind(policy, head, size)
         else:
             write_is_synced = policy.sync == "o_dsync" and size > 0
@@ -163,21 +169,25 @@ class JobBuilder:
         segment = self._chain.begin_segment(self._policy)
         operations += segment.operations
         if segment.uses_spare and self._pool.reserve_bytes:
+            # The segment reuses an existing file. Stay within its allocated space, and leave some for a full disk.
             self.segment_end = self._reserve.opening_end()
         self._head.add_frame(segment.checkpoint.record(), buffers)
         syncs_previous = durable_before > 0 and segment.durable > durable_before
         return segment.durable, int(syncs_previous)
 
     def _take(self, buffers: list[Buffer], write_bytes: int) -> int:
-        """Move queued records into `buffers` as frames, up to a flush or a limit. Return their entries.
+        """Move records from the front of the queue into `buffers` as frames. Return how many entries they add.
 
-        `write_bytes` are in `buffers` already. The loop repeats `Head.add_frame` with local variables,
-        because each call per record costs 2 % of the log's time.
+        This stops at a flush, at the end of the segment, or at the job's limit of records or bytes. `write_bytes` is
+        the size of what `buffers` holds already (the checkpoint of a new segment), which counts towards the limit.
+
+        The loop does the work of `Head.add_frame` inline, because a call per record costs 2 % of the log's time.
         """
         head = self._head
         handles = self.handles
         items = self._queue.items
         records_max = self._policy.job_records_max
+        # If the policy limits the user's writes per sync, that limit decides the number of records.
         if self._writes_max:
             records_max, _ = first_group(items, self._writes_max)
         start = head.offset
@@ -199,6 +209,7 @@ class JobBuilder:
             handles.append(handle)
             position = segment_start + offset
             handle.positions.append(position)
+            # SEAL and OPEN are the log's own records. Every other queued record belongs to a Raft group.
             if kind not in _OWN:
                 entries += self._index_record(record, fields, handle, position)
             elif kind == _SEAL:
@@ -220,7 +231,11 @@ class JobBuilder:
     def _index_record(
         self, record: Record, fields: Fields, handle: AppendHandle, position: int
     ) -> int:
-        """Note a record and its position in the index of its group. Return how many entries it adds."""
+        """Note a record and its position in the index of its group. Return how many entries it adds.
+
+        A copy of a batch, a truncation or a release may leave the oldest segment unneeded, so the committer is told
+        to check that. A hard state makes the job sync, even in a buffered log.
+        """
         kind, group, _, _, _, body_bytes = fields
         log = self._groups.get(group)
         if log is None:

@@ -8,6 +8,14 @@ In short:
     handle.wait()                       # durable
     log.release(0, index, term)         # nothing up to index is needed any more
     log.seal_and_close()
+
+Terms:
+
+* A group is one of the Raft groups that share the log. A batch is a record with consecutive entries of one group.
+* A segment is one file of the log. It is released when no group needs it, and its file may be kept as a "spare".
+* The committer queues records and turns them into jobs, and the driver performs these, usually on its own thread.
+* The reserve is disk space that the log allocates in advance, so that a full disk still takes small records.
+* A log is "sealed" by a clean stop, and "poisoned" by an I/O error, after which it refuses all writes.
 """
 
 from __future__ import annotations
@@ -120,7 +128,7 @@ class OpenOptions:
     """Gets the bytes that recovery has read so far, and the size of all segments."""
 
     def __post_init__(self) -> None:
-        """Refuse options that would fail later, or be ignored."""
+        """Check the types and values of the options, so that a mistake raises here and not while the log runs."""
         if not isinstance(self.policy, SyncPolicy):
             raise wrong_type("policy", "a SyncPolicy", self.policy)
         if self.recovery not in (*RECOVERY_MODES, None):
@@ -266,7 +274,10 @@ class Log:
         return self._committer.queue.next_index(as_unsigned("group", group, 32))
 
     def append_as_one(self, records: Sequence[Record], context: object = None) -> AppendHandle:
-        """As `append`, but the policy counts the records as one write. A crash may still keep only the first."""
+        """Queue records as `append` does, but count them as one write towards the policy's limit of writes per sync.
+
+        This does not make them atomic on the disk: a crash may keep only the first few.
+        """
 
         def submit() -> AppendHandle:
             handle = self._committer.submit(records, context)
@@ -281,9 +292,12 @@ class Log:
         """Queue one batch at the end of a group. Return its handle and its first index; None if the queue is full.
 
         The arguments are not checked, so this is for `wal.plain`.
+
+        An empty queue accepts a batch of any size.
         """
         committer = self._committer
-        # The queue supplies the index. A counter of the caller could fall behind at a Ctrl-C.
+        # The queue supplies the index. If the caller counted, a Ctrl-C between queueing and counting would
+        # leave its counter behind.
         first = committer.queue.next_index(group)
         batch = batch_of_bytes(group, term, first, entries)
         queued = committer.queue.queued_bytes
@@ -293,9 +307,10 @@ class Log:
         return handle, first
 
     def insist(self, records: Sequence[Record], on_queued: Callable[[], None]) -> AppendHandle:
-        """Queue records of this package even if the queue is full.
+        """Queue records even if the queue is full. They are not checked for damage, so only `wal` may use this.
 
-        `on_queued` is called before any of them is written, also if a Ctrl-C ends this call.
+        Once the records are queued, `on_queued` is called, before any of them is written. That happens even if a
+        Ctrl-C interrupts this call. If nothing was queued, it is not called.
         """
 
         def submit() -> AppendHandle:
@@ -309,7 +324,10 @@ class Log:
         return self._driver.submit(submit)
 
     def withdraw(self, error: WalError) -> bool:
-        """Fail the appends that wait for space, as `Committer.withdraw` does. Tell whether there were any."""
+        """If the log waits for disk space, fail the queued batches and flushes with `error`, and wake their callers.
+
+        Return whether there were any. `Committer.withdraw` says when this is safe.
+        """
         victims: list[AppendHandle] = []
 
         def withdraw() -> AppendHandle:
@@ -342,6 +360,7 @@ class Log:
         """
         if not isinstance(policy, SyncPolicy):
             raise wrong_type("policy", "a SyncPolicy", policy)
+        # Replace what this file system cannot do, as `open` did. Otherwise such a field would count as a change.
         present = set(CAPABILITIES) - {missing.capability for missing in self._missing}
         policy, _ = with_fallbacks(policy, present)
         if fixed := fixed_changes(self.policy, policy):
@@ -372,6 +391,7 @@ class Log:
         When this is durable, it frees segments. It is accepted even if the queue is full, because it
         frees space. Raises ValueError if `index` is inside a batch.
         """
+        # Close the files of segments that earlier calls have released, because an open file keeps its disk space.
         self._reader.close_before(self._committer.head.oldest)
         records = [release_record(group, index, term)]
         return self._driver.submit(lambda: self._committer.insist(records, OWN_RECORD))
@@ -446,7 +466,10 @@ class Log:
 
     @property
     def is_reserve_low(self) -> bool:
-        """Whether so little is prepared that the rest should be kept for a release that frees a segment."""
+        """Whether less than an eighth of the reserve is left; for a log without a reserve, whether the disk is full.
+
+        The rest should then be kept for a release record that frees a segment.
+        """
         if not self.reserve_bytes:
             return self.disk_full
         return self.prepared_bytes < self.reserve_bytes // 8
@@ -492,10 +515,12 @@ class Log:
         return self._committer.queue.queued_bytes
 
     def look_at_disk(self, *, working_bytes: int = 0) -> Space:
-        """Return the free space of the disk, and use smaller segments at once if it is little.
+        """Measure and return the free space of the disk. If little is free, the log switches to smaller segments.
 
-        Call this often. `open` calls it once. `working_bytes`: see `Space.room_beside`.
+        Call this often. `open` calls it once. `working_bytes` is space that the owner needs temporarily in order to
+        free space, and that the log must leave alone (see `Space.room_beside`).
         """
+        # A released segment keeps its disk space while its file is open for reading.
         if self._reader.open_files:
             self._reader.close_before(self._committer.head.oldest)
         space = self._fs.space(self.directory)
@@ -547,8 +572,8 @@ class Log:
         try:
             self._queue_last_write()
             if self.disk_full:
-                self._driver.retry()
-            self._driver.close()
+                self._driver.retry()  # a last attempt, in case space was freed meanwhile
+            self._driver.close()  # waits until the queued records are written
             if not self._await_deletions():
                 return False
             head = self._committer.head
@@ -560,7 +585,11 @@ class Log:
             self._close()
 
     def _queue_last_write(self) -> None:
-        """Queue the SEAL record, or only a flush if the rest of the reserve must be saved."""
+        """Queue the SEAL record that marks a clean stop.
+
+        If the disk is full and the owner wants the last of the reserve saved, queue only a flush, which takes no
+        space.
+        """
         must_save_reserve = self._saves_reserve and self.disk_full and self.is_reserve_low
         queue_last = self._committer.finish if must_save_reserve else self._committer.seal
         with suppress(PoisonedLogError):  # `seal_and_close` finds that in the committer's state
@@ -611,7 +640,11 @@ class Log:
             self._lock.release()
 
     def _report_completed(self, handles: Sequence[AppendHandle]) -> None:
-        """Call `on_complete` with the handles that have a context. The log's own count only if they failed."""
+        """Pass finished handles to `on_complete`.
+
+        Handles without a context are left out, because their callers use `wait`. The handles of records that the log
+        appends itself (`OWN_RECORD`) are passed on only if they failed.
+        """
         reported = []
         for handle in handles:
             if handle.context is None:
@@ -645,7 +678,10 @@ def _without_empty_end(buckets: Sequence[int]) -> tuple[int, ...]:
 
 
 def _capabilities_for(fs: Filesystem, directory: str, policy: SyncPolicy) -> frozenset[Capability]:
-    """Return what a file system can do. It is only probed if the policy needs something special."""
+    """Return the optional I/O features, such as O_DIRECT, that work in `directory`.
+
+    If the policy needs none of them, return an empty set without probing the file system.
+    """
     if not needs(policy):
         return frozenset()
     if isinstance(fs, TunableFilesystem):
@@ -654,18 +690,22 @@ def _capabilities_for(fs: Filesystem, directory: str, policy: SyncPolicy) -> fro
 
 
 def _clean_end(fs: Filesystem, found: Recovered, reserve_bytes: int) -> None:
-    """Remove the torn tail, then the note of the clean stop. Both are durable before any append."""
+    """Prepare a recovered log for appending. Both steps are durable when this returns.
+
+    Unless the log was stopped cleanly, cut off what follows its last valid record, but keep up to `reserve_bytes` as
+    zeros. Then remove the file SEALED, because the end position in it is about to become wrong.
+    """
     if not found.sealed:
         cut(fs, found, reserve_bytes)
     forget_sealed(fs, found.directory)
 
 
 def _committer_at(found: Recovered, identity: LogIdentity, options: OpenOptions) -> Committer:
-    """Return a committer that continues at the end of the log."""
+    """Return a committer that continues writing where the recovered log ends."""
     groups = {number: log.copy() for number, log in found.groups.items()}
     head = Head(sequence=found.sequence)
     sizes = dict(found.segments)
-    if found.number:
+    if found.number:  # 0 for a log without segments
         head.number = found.number
         head.uid = found.uid
         head.offset = offset_of_position(found.end)
@@ -685,13 +725,13 @@ def _committer_at(found: Recovered, identity: LogIdentity, options: OpenOptions)
 
 
 def _find_spares(fs: Filesystem, directory: str, committer: Committer, io: SegmentIO) -> None:
-    """Offer the spare files of a directory to the pool. Remove those that it does not keep."""
+    """Give the directory's spare files to the pool for reuse. Delete those that are too small, or that it refuses."""
     for name in fs.listdir(directory):
         if spare_number(name) is None:
             continue
         with closing(fs.open_read(f"{directory}/{name}")) as file:
             spare = Spare(name, file.size())
-        # A spare whose preparation found no space must not count as the reserve.
+        # A file below half the reserve may be left from an attempt to allocate the reserve on a full disk.
         is_too_small = 2 * spare.size < committer.pool.reserve_bytes
         if is_too_small or not committer.pool.add(spare):
             io.perform(Unlink(name))

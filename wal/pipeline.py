@@ -11,6 +11,9 @@ is under way, so the two threads never need two files.
 
 Whether this is faster depends on the file system: ext4 lets a write wait while the same pages are being
 written to the disk (docs/reference/performance.md).
+
+A job is a list of disk operations from the committer, typically a write and a sync. A handle tells a caller when its
+append is complete. After an error the log is "poisoned": it fails all unfinished handles and refuses further writes.
 """
 
 from __future__ import annotations
@@ -71,18 +74,21 @@ class PipelineDriver:
         settle_at_exit(self)
 
     def submit(self, submit: Callable[[], AppendHandle]) -> AppendHandle:
-        """See `wal.driver.Driver.submit`; returns at once."""
+        """Call `submit`, which queues records, under the lock, and wake the writer. This does not wait for the disk."""
         if is_finalizing():
+            # Python is exiting and has stopped the threads, so the caller does the work.
             return take_over(self._runner, self._on_complete, self._lock).submit(submit)
-        with self._lock:  # Ctrl-C inside `Condition.__enter__` would leave it locked
+        # Take the lock directly, because a Ctrl-C inside `Condition.__enter__` could leave it locked.
+        with self._lock:
             handle = submit()
             self._is_sleeping = False
             self._condition.notify_all()
         return handle
 
     def retry(self) -> None:
-        """See `wal.driver.Driver.retry`."""
+        """Let the writing thread try again the job that found no disk space."""
         if is_finalizing():
+            # Python is exiting and has stopped the threads, so the caller does the work.
             take_over(self._runner, self._on_complete, self._lock).retry()
             return
         with self._condition:
@@ -91,8 +97,9 @@ class PipelineDriver:
             self._condition.notify_all()
 
     def close(self) -> None:
-        """See `wal.driver.Driver.close`; joins both threads."""
+        """Let both threads write and sync what they still can, wait until they end, and close the segment file."""
         if is_finalizing():
+            # Python is exiting and has stopped the threads, so the caller does the work.
             take_over(self._runner, self._on_complete, self._lock).close()
             return
         with self._condition:
@@ -130,7 +137,7 @@ class PipelineDriver:
     # ---- the writing thread --------------------------------------------------------------
 
     def _write(self) -> None:
-        """Perform each job up to its last sync, and pass it to the syncing thread."""
+        """Run the writing thread: perform each job except for its final sync, and pass it to the syncing thread."""
         runner = self._runner
         while (job := self._await_job()) is not None:
             started_ns = runner.clock()
@@ -150,13 +157,13 @@ class PipelineDriver:
     def _open_for(self, sync: Sync | None) -> Failure | None:
         """Open the file that the syncing thread will sync, because only the writing thread may open files.
 
-        The file can still be closed here if the job is a flush, which writes nothing.
+        Usually the job's write has opened it already, but a flush writes nothing. Return None, or the failure.
         """
         try:
             if sync is not None:
                 self._runner.io.open_for(sync)
         except OSError as error:
-            return error, True
+            return error, True  # counts as a failed sync, which poisons the log
         return None
 
     def _await_job(self) -> Job | None:
@@ -164,6 +171,7 @@ class PipelineDriver:
         runner = self._runner
         with self._condition:
             while True:
+                # A closing log passes None, so that the committer does not wait for more records.
                 now_ns = None if self._closing else runner.clock()
                 job = runner.committer.next_job(now_ns)
                 self._is_sleeping = not runner.committer.has_job
@@ -183,13 +191,13 @@ class PipelineDriver:
         while waiting := self._await_written():
             jobs = [written.job for written in waiting]
             requested = [written.sync for written in waiting if written.sync is not None]
-            performed = requested[
-                -1:
-            ]  # all are for the same file, so the last one covers the others
+            # All these syncs are for the same file, so the last one covers the others.
+            performed = requested[-1:]
             failure = runner.perform_each(performed)
             with self._condition:
                 if runner.committer.state is CommitterState.POISONED:
                     continue  # a write has failed meanwhile, which has failed these jobs too
+                # Finishing the newest job also finishes all jobs before it.
                 handles = runner.finish(jobs[-1], failure)
                 if failure is None:
                     skipped = len(requested) - len(performed)

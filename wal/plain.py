@@ -16,6 +16,10 @@ then go only to the bookmark (`wal.bookmark`), which takes no new space. The tri
 
 On disk, the log belongs to node 0 of the cluster `raftdeck-openwal`, and has group 0 and term 1. The configuration is
 the trimmed index as a u64. A batch without a body stands for records that a repair has lost.
+
+Terms: to "trim" is to remove the oldest records. A "release" is the record with which a `Log` drops its oldest
+batches. The "reserve" is disk space that the log allocates in advance, so that a trim can be written to a full disk.
+The "sparse index" knows the first batch of each MiB, which it calls a span. `Wal.raw` is the underlying `Log`.
 """
 
 from __future__ import annotations
@@ -101,6 +105,7 @@ def open_wal(
             raise IdentityMismatchError(f"{path} already holds a log in {inner}/; {advice}")
     try:
         log, found = Log.open(fs, path, owner, options)
+    # This subclass of IdentityMismatchError has the right message already.
     except ForeignBookmarkError:
         raise
     except IdentityMismatchError as error:
@@ -138,7 +143,8 @@ class Wal:
         self._submitted: AppendHandle | None = None
         """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
         if self._records.trimmed > log.group(GROUP).last_index:
-            # A power cut or an old repair has lost trimmed records.
+            # The log ends before the trimmed index, because a power cut or an old repair has lost trimmed records.
+            # The release moves its end forward, so that their indexes are not used again.
             log.release(GROUP, self._records.trimmed, TERM)
         self._guard.check_file()
         _open_logs.add(self)
@@ -246,15 +252,15 @@ class Wal:
         deadline_ns = _deadline(timeout_s)
         index = self._records.as_index("index", index, self._records.last)
         if self.raw.is_reserve_low:
-            with suppress(
-                DiskFullError
-            ):  # try to refill the reserve; a trim also works without that
+            # Try to refill the reserve. If the disk is full, the trim goes ahead anyway.
+            with suppress(DiskFullError):
                 self._drain(deadline_ns)
         with self._locked():
             self._check_writable()
             # A repeated trim is written again, because the first one may have been interrupted.
             index = max(index, self._records.trimmed)
             must_save_reserve = self.raw.disk_full and self.raw.is_reserve_low
+            # This trim would use the last of the reserve and free nothing, so store it only in the bookmark file.
             if must_save_reserve and not self._frees_segment(index):
                 if not self._guard.store_trim(index):
                     raise self._no_space("nothing was trimmed, because that would free no segment")
@@ -273,6 +279,7 @@ class Wal:
             self._check_submitted()
             handle = self.raw.flush()
             last = self.raw.next_index(GROUP) - 1
+            # A flush always checks that the log's file still exists. Appends check that only now and then.
             self._guard.check_next_time()
         self._acknowledge(handle, last, deadline_ns)
 
@@ -302,7 +309,7 @@ class Wal:
             self._records.wake_readers()
             self._guard.close()
             is_sealed = self._guard.failure is None and self.raw.seal_and_close()
-            self.raw.abort()
+            self.raw.abort()  # does nothing if `seal_and_close` has run
         if failure is None:
             return
         if isinstance(failure, LostLogError):
@@ -323,10 +330,12 @@ class Wal:
 
         A batch that the caller does not wait for is remembered, so that a later call can report its failure.
         """
-        if self.raw.disk_full:  # the reserve is kept for `trim`
+        # Appends must not use the reserve, which is kept for `trim`. `_drain` raises unless space has returned.
+        if self.raw.disk_full:
             self._drain(deadline_ns)
         while True:
             with self._locked():
+                # The two `if`s only save calls in the usual case, in which neither check has anything to do.
                 if self._closed_reason or self._guard.failure:
                     self._check_writable()
                 if self._submitted is not None:
@@ -339,7 +348,10 @@ class Wal:
             self._drain(deadline_ns)
 
     def _drain(self, deadline_ns: int | None) -> None:
-        """Wait until the queue is written. Raise DiskFullError if the disk has no space for more."""
+        """Let the log retry its writes, and wait until everything queued is durable.
+
+        Raises DiskFullError if the disk is still full after that.
+        """
         with self._locked():
             self._check_writable()
             self._retry_for_space()
@@ -382,6 +394,7 @@ class Wal:
         records = []
         if boundary < index:
             records.append(hard_state_record(GROUP, TERM, 0, index.to_bytes(8, "little")))
+        # Write a release if it is the only record of this trim, or if it drops more than earlier releases did.
         if boundary == index or boundary > self.raw.group(GROUP).released_index:
             records.append(release_record(GROUP, boundary, TERM))
             self._check_free_space()
@@ -394,9 +407,10 @@ class Wal:
         return self.raw.insist(records, note_trim)
 
     def _frees_segment(self, index: int) -> bool:
-        """Tell whether a trim up to `index` may free a segment.
+        """Tell whether a trim up to `index` may free a segment file.
 
-        A trim that empties the log always may, because the current segment can then end early and be released.
+        It may if the first record that stays is in a later segment than the oldest unreleased record. It also may if
+        it releases the last records of the log, because the current segment can then end early and be released.
         """
         released = self.raw.group(GROUP).released_index
         if index == self._records.last:
@@ -414,13 +428,17 @@ class Wal:
                 with self._locked():
                     newest = self._submitted
                     if newest is not None and newest.error is error:
-                        self._submitted = None  # it is reported now
+                        # This call reports the error of that `submit`, so the next call must not raise it again.
+                        self._submitted = None
                 raise
         with self._locked():
             self._advance(last)
 
     def _advance(self, last: int) -> None:
-        """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
+        """Make the written records up to index `last` visible to readers, and wake those that wait.
+
+        Raises instead if the log has failed or its file was deleted. The caller holds the lock.
+        """
         self._guard.before_acknowledging(self._closed_reason)
         records = self._records
         if last > records.last:
@@ -429,9 +447,14 @@ class Wal:
                 records.wake_readers()
 
     def _poll(self, handle: AppendHandle, last: int) -> bool:
-        """Tell whether a handle has completed or failed, without waiting. If complete, acknowledge up to `last`."""
+        """Tell whether an append has completed or failed, without waiting for it.
+
+        If it has completed, its records up to index `last` become visible to readers. If the log waits for disk
+        space, this lets it try again, so that a caller who only polls still makes progress.
+        """
         with self._locked():
-            with suppress(LostLogError, PoisonedLogError):  # `wait` raises it
+            # After these errors the append counts as finished, and `PendingAppend.wait` raises them.
+            with suppress(LostLogError, PoisonedLogError):
                 # While Python exits, no thread writes. The retry then performs the queued jobs.
                 is_stuck = self.raw.waits_for_space or is_finalizing()
                 if is_stuck and not self._closed_reason:
@@ -464,7 +487,7 @@ class Wal:
                     break
                 self._check_writable()
                 if is_finalizing():
-                    self.raw.retry()  # performs what was queued for the thread
+                    self.raw.retry()  # the log's thread is stopped, so the caller writes
                 if not self.raw.waits_for_space:
                     continue
                 if has_retried:
@@ -509,7 +532,11 @@ class Wal:
     # ---- reading -------------------------------------------------------------------------
 
     def _await_record(self, index: int, deadline_ns: int | None) -> None:
-        """Wait until a record at or behind `index` is acknowledged, or the log closes."""
+        """Wait until a record with `index` or a higher one may be readable. The caller then checks again.
+
+        Any new record ends the wait, and so does closing the log. Raises TimeoutError at the deadline, and
+        ClosedLogError if the log is closed already or Python is exiting.
+        """
         waiter = threading.Lock()
         waiter.acquire()  # `Records.wake_readers` releases it
         try:

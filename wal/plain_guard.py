@@ -2,6 +2,9 @@
 
 Before a call acknowledges, the guard notes a new durable end in the bookmark (`wal.bookmark`). Once in
 `wal.guard.INTERVAL_NS` and per segment, it also checks that the log's file still exists.
+
+The bookmark is a small file beside the log. It says how far the log was durable, so that the next open notices
+missing data. It also stores the trimmed index, up to which the program has removed its oldest records.
 """
 
 from __future__ import annotations
@@ -39,10 +42,10 @@ class FileGuard:
         """The durable position that was last written to the bookmark."""
 
     def before_acknowledging(self, closed_reason: str) -> None:
-        """Make sure that a write may be acknowledged, and note its end in the bookmark.
+        """Raise if a write must not be acknowledged. Otherwise note the log's durable end in the bookmark.
 
-        Raises if the log has failed, or its file is gone. Once the log has a `closed_reason`, its file is no
-        longer checked.
+        A write must not be acknowledged if the log has failed, or if its file was deleted. The file is checked only
+        in a new segment or after `INTERVAL_NS`, and never once the log is closed (`closed_reason` is not empty).
         """
         if self.failure is not None:
             raise self.failure.with_traceback(None)
@@ -62,6 +65,7 @@ class FileGuard:
         try:
             self._watch.check(self._log)
             with suppress(OSError):  # the log works without a bookmark
+                # This also creates the bookmark file if it is missing.
                 self._bookmark.open(self._bookmark_now())
         except LostLogError as error:
             self.failure = error
@@ -80,7 +84,11 @@ class FileGuard:
             return  # the old content is still true: it only proves less
 
     def store_trim(self, index: int) -> bool:
-        """Make a trim durable only in the bookmark. False if the disk has no space even for that."""
+        """Trim the log up to `index` by writing that index only to the bookmark, and syncing it.
+
+        This is for a full disk, because overwriting the bookmark takes no new space. Return False if even that write
+        finds no space. After any other I/O error, the log refuses further writes.
+        """
         self.check_file()
         try:
             self._bookmark.open(self._bookmark_now())

@@ -1,4 +1,8 @@
-"""Which records a log of `open_wal` has, and how to read them back."""
+"""Which records a log of `open_wal` has, and how to read them back.
+
+A record is "trimmed" if the program has removed it from the start of the log, and "lost" if a repair could not
+restore it. All other records are "live". A batch is the records of one append.
+"""
 
 from __future__ import annotations
 
@@ -47,11 +51,12 @@ class Records:
         first = self.trimmed + 1
         count = self.last - first + 1
         for lost in self._lost:
+            # Subtract only the part of this range that is not trimmed already.
             count -= max(0, lost.stop - max(first, lost.start))
         return count
 
     def read(self, index: int) -> bytes:
-        """Return an acknowledged record. Raises ReleasedError."""
+        """Return the acknowledged record with this index. Raises ReleasedError if it was trimmed or lost."""
         record = self._reader.read(index) if self.live_from(index) == index else None
         if record is None or index <= self.trimmed:  # another thread may have trimmed it meanwhile
             self._check_open()
@@ -65,6 +70,7 @@ class Records:
         """
         while (index := self.live_from(index)) <= last:
             self._check_open()
+            # The reader stops at the end of a segment or at a gap. The outer loop then continues from there.
             for base, records in self._reader.read_from(index):
                 while index < base + len(records):
                     self._check_open()
@@ -84,13 +90,16 @@ class Records:
         return index
 
     def wake_readers(self) -> None:
-        """End the waits for a new record."""
+        """Wake every thread that waits for a new record, by releasing the lock on which it blocks."""
         for waiter in self.waiters:
             if waiter.locked():
                 waiter.release()
 
     def span_of(self, index: int) -> tuple[int, int]:
-        """Return (base index, position) of the first batch in the span that has a record; zeros if it is released."""
+        """Return (base index, position) of the first batch in the span that contains record `index`.
+
+        A span is the batches that begin in one MiB of a segment (`wal.sparse`). Return (0, 0) if it was released.
+        """
         span = self._group().span_of(index)
         return (0, 0) if span is None else (span.base_index, span.position)
 
@@ -98,7 +107,10 @@ class Records:
         return self._group().position_before(index)
 
     def _group(self) -> SparseGroupLog:
-        """Return the index of the log's group. It is not cached, because a new log has none before its first append."""
+        """Return the in-memory index that says where the log's batches are stored.
+
+        It is looked up each time, because a new log creates it only at its first append.
+        """
         group = self._log.group(GROUP)
         assert isinstance(group, SparseGroupLog)
         return group

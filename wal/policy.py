@@ -122,6 +122,7 @@ class SyncPolicy:
         self._check_numbers()
         if not _ALIGNMENT * 4 <= self.segment_bytes <= _SEGMENT_MAX:
             raise ValueError(f"segment_bytes: {self.segment_bytes} is out of range")
+        # If the step has its default value and that exceeds a segment, shrink it instead of refusing it.
         if self.fill_step_bytes == _FILL_STEP_BYTES > self.segment_bytes:
             object.__setattr__(self, "fill_step_bytes", self.segment_bytes)
         if self.segment_bytes % _ALIGNMENT or self.fill_step_bytes % _ALIGNMENT:
@@ -148,13 +149,16 @@ class SyncPolicy:
             raise ValueError("commit_siblings must be at least 2; a lone writer never waits")
 
     def _check_numbers(self) -> None:
-        """Turn floats such as 1e6 into integers, because they would fail on the log's thread."""
+        """Convert every numeric field to an integer. A float such as 1e6 would otherwise fail on the log's thread."""
         for name in (setting.name for setting in fields(SyncPolicy)):
             if name not in _CHOICES:
                 object.__setattr__(self, name, as_count(name, getattr(self, name)))
 
     def _check_gathering(self) -> None:
-        """Refuse groups that would never be written, or that nothing can gather."""
+        """Check the `gather_` fields, which let a write wait for more records to share its sync.
+
+        Raises ValueError if one is out of range, or if the rest of the policy makes such waiting impossible.
+        """
         if min(self.gather_records, self.gather_bytes) < 0:
             raise ValueError("gather_records and gather_bytes must not be negative")
         if not 0 <= self.gather_us <= _GATHER_US_MAX:
@@ -262,6 +266,8 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
     """Read a policy: names of presets and `field=value`, separated by commas. Later ones win.
 
     ValueError names what is wrong and what is possible.
+
+    Fields that the text does not set come from `base`, or else have their defaults.
     """
     if not isinstance(text, str):
         raise wrong_type("text", "a str", text)
@@ -279,7 +285,8 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
             raise ValueError(
                 f"unknown log policy {name!r}; use one of {', '.join(PRESETS)}, or FIELD=VALUE"
             )
-    if not has_step:  # a step that comes from the base or from a preset shrinks to fit the segments
+    # Unless the text sets `fill_step_bytes` itself, shrink that field so that it does not exceed a segment.
+    if not has_step:
         step_bytes = int(changes.get("fill_step_bytes", base.fill_step_bytes))
         segment_bytes = int(changes.get("segment_bytes", base.segment_bytes))
         changes["fill_step_bytes"] = min(step_bytes, segment_bytes)
@@ -288,7 +295,10 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
 
 @lru_cache(maxsize=8)  # every status of a node has it
 def text_of_policy(policy: SyncPolicy) -> str:
-    """Return the text for `policy_of_text`: the fields that differ from the default."""
+    """Return a policy as text that `policy_of_text` can read.
+
+    The text lists the fields that differ from their defaults. If none does, it is "natural", the default preset.
+    """
     differences = []
     for setting in fields(policy):
         value = getattr(policy, setting.name)
@@ -298,7 +308,11 @@ def text_of_policy(policy: SyncPolicy) -> str:
 
 
 def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:
-    """Read the text of one field's value. Raises ValueError."""
+    """Parse `text` as the value of the policy field `name`. Raises ValueError.
+
+    The field's value in `base` tells whether it is a word or a number. A number may have a unit that fits the
+    field's name.
+    """
     known = {setting.name: getattr(base, setting.name) for setting in fields(base)}
     if name not in known:
         raise ValueError(f"a log policy has no field {name!r}; it has {', '.join(known)}")
@@ -338,10 +352,11 @@ weakens a promise."""
 
 
 def needs(policy: SyncPolicy) -> tuple[Capability, ...]:
-    """Return what a policy needs from a file system besides writing and fdatasync."""
+    """Return the optional features of a file system, such as O_DIRECT, that a policy uses."""
     return tuple(
         capability
         for capability, (name, value, _, _) in _FALLBACKS.items()
+        # In `_FALLBACKS`, the value 1 stands for any setting other than 0.
         if getattr(policy, name) == value or (value == 1 and getattr(policy, name))
     )
 
@@ -349,7 +364,11 @@ def needs(policy: SyncPolicy) -> tuple[Capability, ...]:
 def with_fallbacks(
     policy: SyncPolicy, present: Collection[Capability]
 ) -> tuple[SyncPolicy, tuple[Missing, ...]]:
-    """Return the policy that works on a file system, and what differs from the requested one."""
+    """Adapt a policy to a file system that has only the `present` capabilities.
+
+    Each setting that needs another capability is replaced by its fallback. Return the adapted policy, and a
+    description of each replacement.
+    """
     missing = []
     for capability in needs(policy):
         if capability not in present:

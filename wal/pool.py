@@ -6,6 +6,9 @@ files allow 1.8 to 2.8 times as many syncs per second as appended or fallocated 
 A log also keeps a **reserve**: `SyncPolicy.reserve_bytes` of zeros ahead of its head, or in the next spare
 file. It is not a number but space on the disk, which no other program can take. When the disk is full, a node
 still stores terms, votes, deletes and the release of old segments there.
+
+A segment is one file of the log, and the head is the log's end. A spare is a file that waits to be reused as a
+segment. "Room" is the free disk space that the writes of clients may use.
 """
 
 from __future__ import annotations
@@ -65,10 +68,10 @@ class SparePool:
         return len(self._spares)
 
     def fit(self, room: int) -> None:
-        """Limit segments and spares to the `room` that the disk has. Any thread.
+        """Adapt the size of segments and the number of spares to `room` free bytes. Any thread may call this.
 
-        Only whole segments can be released, so small ones return their space sooner. Without room, one
-        spare is kept, as the reserve.
+        Only whole segments can be released, so on a tight disk smaller segments return their space sooner. Without
+        any room, files grow only in steps of the reserve's size, and at most one spare is kept, to hold the reserve.
         """
         policy = self.policy
         self.has_room = room > 0
@@ -83,7 +86,10 @@ class SparePool:
             self._spares_kept = min(self._spares_max, 1) if self.reserve_bytes else 0
 
     def add(self, spare: Spare) -> bool:
-        """Offer a file for reuse. Return False if the pool is full, or the file is longer than a segment."""
+        """Keep a file for reuse, and return True.
+
+        Return False if the pool is full, or if the file is longer than a segment while the disk has room.
+        """
         # Without room, a long file may be the only space for the reserve. `excess` then truncates it.
         is_too_long = self.has_room and spare.size > self.segment_bytes
         if len(self._spares) >= self._spares_kept or is_too_long:
@@ -115,10 +121,11 @@ class SparePool:
         self._spares[0] = msgspec.structs.replace(self._spares[0], size=size)
 
     def excess(self, needed_bytes: int = 0) -> Unlink | Truncate | None:
-        """Return an operation that frees spare space for which the disk has no room; None if there is none.
+        """Return the next operation that gives the space of spare files back to the disk; None if none is needed.
 
-        Spares above the limit are removed. The last one is truncated to the reserve, or to the
-        `needed_bytes` of the next record if that is more.
+        If the pool has more spares than its current limit, the oldest is deleted. Otherwise, if the disk has no
+        room, the remaining spare is truncated to the size of the reserve, or to `needed_bytes` if the next record
+        needs more. The pool is updated as if the operation were done.
         """
         if len(self._spares) > self._spares_kept:
             spare = self.take()

@@ -1,6 +1,8 @@
 """Prepares blocks ahead of the end of the log, and drops written pages from the page cache.
 
-Each function follows the policy, updates `Head`, and returns operations, often none.
+The functions do no I/O. They return the operations that the policy asks for, often none, and update `Head`, which
+describes the end of the log: `offset` is where the frames end in the current segment file, and `filled_to` is how far
+that file is prepared. A block is "prepared" if it was written or reserved before the log needs it.
 """
 
 from __future__ import annotations
@@ -37,7 +39,11 @@ def preparation(policy: SyncPolicy, head: Head, end: int, write_bytes: int) -> O
 def prepare_ahead(
     policy: SyncPolicy, head: Head, end: int, write_bytes: int
 ) -> Sequence[Operation]:
-    """Write zeros or reserve blocks up to `end`, so that the head never reaches a missing block."""
+    """If the next write ends beyond the prepared part of the file, return the operation that extends that part.
+
+    `head.offset` is already the end of that write. The file is prepared up to `end`, or up to `head.offset` if that
+    is further. The policy "append" prepares nothing.
+    """
     if policy.prepare == "append" or head.offset <= head.filled_to:
         return ()
     end = max(head.offset, end)
@@ -47,8 +53,13 @@ def prepare_ahead(
 
 
 def drop_behind(policy: SyncPolicy, head: Head) -> Sequence[Operation]:
-    """Drop the durable pages of the current segment from the page cache, once there are enough of them."""
+    """Return an operation that drops the current segment's durable pages from the page cache.
+
+    Return none unless the policy asks for that, and at least `DROP_STEP_BYTES` have become durable since the last
+    drop.
+    """
     durable_bytes = head.durable - position_at(head.number, 0)
+    # `durable_bytes` is negative while the durable position is still in an earlier segment.
     if policy.page_cache != "drop" or durable_bytes < 0:
         return ()
     begin = head.dropped_to

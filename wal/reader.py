@@ -1,6 +1,9 @@
 """Reads the frames of one segment: from its start, or all valid ones that it has.
 
 The functions here only report where the valid frames stop. `wal.recovery` decides whether that is corruption.
+
+A segment is one file of the log, and a frame is a stored record (`wal.frame`). Files are reused, so each use has a
+random uid that all its frames carry. A frame with another uid is left from an earlier use.
 """
 
 from __future__ import annotations
@@ -95,10 +98,11 @@ def read_frames(
     uid: int | None = None,
     chunk_bytes: int = CHUNK_BYTES,
 ) -> Iterator[Frame]:
-    """Yield the valid frames of segment `number` from `start`. `stop` says where and why it ended.
+    """Yield the consecutive valid frames of segment `number`, from offset `start` on.
 
-    This checks CRCs, lengths, padding, and uid and sequence within the segment; the first frame's uid
-    only if `uid` is given. Raises OtherFormatError at a record of another format.
+    At the first invalid frame or the end of the file, this stores in `stop` where and why it ended. A valid frame
+    has correct CRCs, length and padding, the uid of the frame before it, and the next sequence number. If `uid` is
+    given, the first frame must have it too. Raises OtherFormatError at a record of another format version.
     """
     size = file.size()
     segment_start = position_at(number, 0)
@@ -157,10 +161,11 @@ def read_frames(
 def scan_frames(
     file: ReadFile, start: int, rest: Rest | None = None
 ) -> Iterator[tuple[int, FramePrefix]]:
-    """Yield (offset, prefix) of every frame from `start` on with a valid frame CRC.
+    """Search a file from `start` on, and yield (offset, prefix) of every frame whose frame CRC is valid.
 
-    Frames are found by their magic number, at multiples of 8, whatever is between them. Records of a
-    newer format count. When the scan has ended, `rest` describes the bytes.
+    Unlike `read_frames`, this continues past damage: it looks for the magic number of frames that begin at multiples
+    of 8. It also yields records of a newer format. If `rest` is given, `rest.blank` says at the end whether all
+    scanned bytes were zero.
     """
     size = file.size()
     offset = start

@@ -2,6 +2,10 @@
 
 The queue refuses a record that does not fit its group's log (`wal.bounds`). It checks against the records that
 are still queued, too, so the caller gets the error at once, and the thread that writes never meets such a record.
+
+A group is a Raft group, and a batch is a record with consecutive entries of one group. A handle stands for the
+records of one append. A copy is a batch that is appended again, so that its old segment can be freed. The "bounds"
+of a group are the index up to which its entries are released (compacted), and the index of its next entry.
 """
 
 from __future__ import annotations
@@ -54,7 +58,11 @@ class RecordQueue:
         return next_index
 
     def add(self, handle: AppendHandle, bounds_after: Bounds) -> None:
-        """Queue all records of a handle. If one does not fit its group, raise ValueError and queue none."""
+        """Queue all records of a handle. If one does not fit its group, raise ValueError and queue none.
+
+        `bounds_after` checks a record against its group's bounds, and returns the bounds after it. A truncation or
+        release must also not split a batch, and a copy must equal its original.
+        """
         new_items: list[Queued] = []
         new_bounds: dict[int, tuple[int, int]] = {}
         unwritten: dict[int, list[Fields]] = {}
@@ -107,7 +115,10 @@ class RecordQueue:
         return flushes
 
     def withdraw(self, error: WalError) -> list[AppendHandle]:
-        """Remove the batches and flushes, and fail them with `error`. Return their handles."""
+        """Remove all queued batches and flushes, fail them with `error`, and return their handles.
+
+        Other records stay queued in their order. Each group's next index goes back to its first removed batch.
+        """
         withdrawn = []
         items = list(self.items)
         self.items.clear()
@@ -130,7 +141,7 @@ class RecordQueue:
 
 
 def _new_records_of(group: int, items: Iterable[Queued]) -> list[Fields]:
-    """Return the fields of a group's queued records, without copies."""
+    """Return the header fields of a group's records among `items`. Copies of existing batches are left out."""
     found = []
     for _, fields, handle in items:
         _, owner, _, _, _, _ = fields

@@ -25,6 +25,10 @@ Positions only grow, so stale frames in a recycled file have a `durable_pos` bel
 Recovery cannot notice two things: damage within the last write of a log that was not stopped cleanly, and newest
 segments whose files have vanished. An owner who remembers how far the log was durable notices these too
 (`refuse_lost`). `open_wal` remembers that in the directory (`wal.bookmark`).
+
+Terms: a segment is one file of the log, and a frame is a stored record. A position is a segment number and an
+offset. A segment's uid is a random number that all its frames carry. A frame's `durable_pos` is how far the log was
+durable when the frame was built. The checkpoint, a segment's first frame, summarises every Raft group at that point.
 """
 
 from __future__ import annotations
@@ -169,6 +173,7 @@ def cut(fs: Filesystem, found: Recovered, reserve_bytes: int = 0) -> None:
     directory = found.directory
     if found.number:
         with closing(fs.open(f"{directory}/{segment_name(found.number)}")) as file:
+            # After a failed fsync, the last frames may be only in the page cache, where a sync would skip them.
             _rewrite_unproved(file, found)
             end = offset_of_position(found.end)
             new_size = max(end, min(file.size(), end + reserve_bytes))
@@ -182,10 +187,11 @@ def cut(fs: Filesystem, found: Recovered, reserve_bytes: int = 0) -> None:
 
 
 def _rewrite_unproved(file: File, found: Recovered) -> None:
-    """Write the frames of the last segment again that no later frame proves durable.
+    """Rewrite, with the same bytes, the frames of the last segment that are not known to be durable.
 
-    After a failed fsync, the kernel may keep such frames in the page cache and mark them as clean. Recovery
-    can then read them, but a sync would skip them, and a power cut would lose them.
+    These are the frames after `found.proved`, the `durable_pos` of the last frame. After a failed fsync, the kernel
+    may keep them in the page cache and mark them as clean. Recovery can then read them, but a sync would skip them,
+    and a power cut would lose them.
     """
     is_proved_in_segment = number_of_position(found.proved) == found.number
     offset = offset_of_position(found.proved) if is_proved_in_segment else 0
@@ -254,6 +260,7 @@ class _Recovery:
         if bookmark is not None:
             self._check_bookmark(bookmark)
         for group, log in sorted(self._groups.items()):
+            # Entries from deleted segments that a group still needs must have been copied into the remaining ones.
             if (gap := log.place_copies()) is not None:
                 first, last = gap
                 raise self._corrupt(
@@ -314,6 +321,7 @@ class _Recovery:
         if number != found.number + 1:
             missing = segment_name(found.number + 1)
             raise self._corrupt(found.end, f"{missing} is missing", evidence=begin)
+        # The checkpoint says where the previous segment ended. If reading stopped before that, data is damaged.
         if checkpoint.previous_end > found.end:
             stop = self._stop
             raise self._corrupt(found.end, stop.reason, evidence=begin, cause=stop.cause)
@@ -365,11 +373,16 @@ class _Recovery:
         self._read_bytes += self._stop.offset
 
     def _take_checkpoint(self, frame: Frame, checkpoint: SegmentCheckpoint) -> None:
-        """Start the groups from the oldest checkpoint. Check that a later one agrees with the records before it."""
+        """Apply the checkpoint frame of a segment.
+
+        The checkpoint of the oldest segment initialises the groups. Any later one must agree with what recovery has
+        read so far: the sequence number, the set of groups, and the state of each. Otherwise this raises
+        CorruptLogError.
+        """
         found = self._found
         if offset_of_position(frame.position):
             raise self._corrupt(frame.position, "unexpected checkpoint inside a segment")
-        if not found.end:
+        if not found.end:  # this is the oldest segment
             for group in checkpoint.groups:
                 self._groups.setdefault(group.group, self._make_group()).begin(group)
             return
@@ -390,9 +403,11 @@ class _Recovery:
     # ---- checking the end ----------------------------------------------------------------
 
     def _check_unstarted(self, number: int, later: list[int]) -> None:
-        """Note a segment without a checkpoint as unstarted, or raise CorruptLogError if it must have had one.
+        """Handle segment `number`, which has no valid checkpoint. `later` lists the segments after it.
 
-        It must have had one if `later` segments exist, or if all earlier ones were released.
+        A crash right after the file was created explains that, so the segment is noted as unstarted. But raise
+        CorruptLogError if the segment before it is missing, or if its checkpoint must have been durable: because
+        later segments exist, or because all earlier ones were released.
         """
         found = self._found
         begin = position_at(number, 0)
@@ -414,6 +429,8 @@ class _Recovery:
             self._check_sealed_end(self._sealed_end)
             found.sealed = True
             return
+        # Search what follows the last valid frame, in its own segment and in an unstarted one. `touched` means that
+        # this log wrote something there. `evidence` is a frame which proves that more was durable.
         in_head = self._trace_head()
         in_unstarted = self._trace_unstarted() if found.unstarted else _Trace()
         for trace in (in_head, in_unstarted):
@@ -438,7 +455,11 @@ class _Recovery:
             )
 
     def _torn_tail(self, reason: str) -> TornTail:
-        """Describe the bytes after the end of the log, in its last segment and in an unstarted one."""
+        """Return the position and size of the torn tail.
+
+        Its size is all bytes after the end of the log: the rest of the last segment's file, and the whole file of an
+        unstarted segment.
+        """
         found = self._found
         first = found.number or found.unstarted[0]
         file_bytes = sum(self._size_of(number) for number in {first, *found.unstarted})
@@ -446,7 +467,12 @@ class _Recovery:
         return TornTail(position, file_bytes - offset_of_position(found.end), reason)
 
     def _check_bookmark(self, bookmark: Bookmark) -> None:
-        """Raise unless the log has the bookmark's owner, and reaches its position."""
+        """Compare the recovered log with its BOOKMARK file, which names its owner and how far it was durable.
+
+        Raises ForeignBookmarkError for another owner. If the log ends too early, this raises CorruptLogError if it
+        ends in damaged data, and LostLogError if data is simply missing. Otherwise the bookmark is added to the
+        result.
+        """
         found = self._found
         if found.identity not in (None, bookmark.owner):
             raise ForeignBookmarkError(
@@ -470,6 +496,9 @@ class _Recovery:
         """Search the last segment for data after the end of the log, and for proof that this data was durable.
 
         Only frames with the segment's uid count. Others are left from an earlier use of the file.
+
+        In the result, `touched` says that such data exists, and `evidence` is the position of a frame that proves it
+        durable.
         """
         found = self._found
         trace = _Trace(touched=self._stop.ours)
@@ -489,10 +518,11 @@ class _Recovery:
         return trace
 
     def _trace_unstarted(self) -> _Trace:
-        """Search the unstarted segment for frames, and for proof that the log was durable beyond its end.
+        """Search the unstarted segment for frames of this log, and for proof that more was durable than recovery read.
 
-        Without a checkpoint there is no uid to compare with. But frames from an earlier use of the file have a
-        `durable_pos` before the end of the log.
+        Without a checkpoint, the segment's uid is unknown, so `durable_pos` decides. A value before the end of the
+        log marks a frame from an earlier use of the file. A value at the end marks a new frame (`touched`). A value
+        beyond the end also proves that durable data is missing (`evidence`).
         """
         found = self._found
         trace = _Trace()

@@ -15,6 +15,11 @@ The write that begins a segment leaves half the reserve free, because the disk m
 
 Two rules let a log free its own space. A release overtakes records that wait for space. And without room, a long
 segment ends early, because the current segment is never released; its successor is prepared in time.
+
+Terms: the "head" is the end of the log, in its current segment file. Space is "prepared" if its blocks are allocated
+already; in the current segment, that is up to `head.filled_to`. The pool holds spare files, which become the next
+segments; it is false when it is empty. `pool.has_room` says whether the disk has space for clients' writes. A batch
+is a record with entries. A release is a record that drops old entries, so that their segments can be freed.
 """
 
 from __future__ import annotations
@@ -78,7 +83,11 @@ class Reserve:
         return self._head.filled_to - self._head.offset + self._pool.bytes
 
     def segment_end(self) -> int:
-        """Return the offset up to which the next job may write in the current segment; 0 to begin a new one."""
+        """Return the offset up to which the next job may write in the current segment.
+
+        Return 0 to end the segment early, because it is long and the disk is tight, or because the owner has asked
+        for that. A log with a reserve does so only if a spare file is ready for the next segment.
+        """
         head = self._head
         pool = self._pool
         has_reserve = pool.reserve_bytes > 0
@@ -91,15 +100,17 @@ class Reserve:
             return 0
         if self.cramped or (has_reserve and head.filled_to):
             return self.prepared_end()
-        return max(
-            pool.segment_bytes, head.filled_to
-        )  # use what is prepared, even beyond the limit
+        # If the file is prepared beyond the size of a segment, use all of it.
+        return max(pool.segment_bytes, head.filled_to)
 
     def prepared_end(self) -> int:
-        """Return the offset up to which the next job may use the prepared space of the current segment."""
+        """Return the offset up to which the next job may use the prepared space of the current segment.
+
+        Normally that is all of it. A cramped log may allow less, to keep space for releases and votes.
+        """
         head = self._head
         if self.cramped and self._overflows:
-            # `admit` has let only the next record pass. The batches behind it must not join its job.
+            # More is queued than is prepared, and `admit` has accepted only the first record. End the job after it.
             return min(head.filled_to, head.offset + self._next_bytes())
         if self.cramped and not self._pool and self._is_batch_next():
             # This is the last prepared space. If batches used it all, no release could free any.
@@ -108,19 +119,21 @@ class Reserve:
         return head.filled_to
 
     def opening_end(self) -> int:
-        """Return the offset up to which the first job of a segment may write.
+        """Return the offset up to which the first job of a new segment may write.
 
-        Without another spare file, the job leaves half of the reserve, because the disk may fill before the next job.
+        If no other spare file is left, the job leaves half of the reserve unused, because the disk may fill before
+        the next job. In a cramped log, the limits of `prepared_end` apply instead.
         """
         if self.cramped or self._pool:
             return self.prepared_end()
         return self._head.filled_to - self._pool.reserve_bytes // 2
 
     def admit(self, queued_bytes: int) -> bool:
-        """Tell whether a cramped log can write its next record. If not, try to put a release first.
+        """Tell whether a cramped log may write the first record of its queue, which holds `queued_bytes` in total.
 
-        While the queue is larger than the prepared space, no batch is admitted. The first batches would only
-        use up the reserve, and the others would wait anyway.
+        The record must fit into the prepared space. A batch must also wait while the whole queue exceeds that space,
+        because the first batches would use up the reserve, and the others would wait anyway. If the first record
+        must wait, this tries to move a release to the front, and answers for that release.
         """
         self._overflows = queued_bytes > self.ahead
         batch_must_wait = self._overflows and self._is_batch_next()
@@ -172,9 +185,10 @@ class Reserve:
         return frame_size(body_bytes)
 
     def opening_bytes(self, share: int = 2) -> int:
-        """Return how large a spare file must be to begin a segment with the next record.
+        """Return how large a spare file must be to begin a segment with the next queued record.
 
-        It needs the checkpoint and the record. A batch must also leave 1/`share` of the reserve free.
+        The file must hold the checkpoint, with which every segment starts, and that record. If the record is a
+        batch, 1/`share` of the reserve must remain free after it.
         """
         config_bytes = sum(len(log.config) for log in self._groups.values())
         size = frame_size(checkpoint_bytes(len(self._groups), config_bytes)) + self._next_bytes()
@@ -188,9 +202,10 @@ class Reserve:
         return spare is not None and spare.size >= self.opening_bytes(share)
 
     def is_short(self, queued_bytes: int) -> bool:
-        """Tell whether the committer must call `grow` before it writes the next `queued_bytes`.
+        """Tell whether too little space is prepared, so that the committer must call `grow` before the next write.
 
-        This also notes the sizes that `grow` needs. If enough is prepared, the log is no longer cramped.
+        `queued_bytes` is the size of that write. This also stores the sizes that `grow` uses. If enough is prepared,
+        it ends the cramped state. After a failed attempt to grow, the answer is False until `retry`.
         """
         head = self._head
         pool = self._pool
@@ -204,6 +219,7 @@ class Reserve:
         self._wanted_end = head.offset + half_reserve + max(half_reserve, queued_bytes, next_bytes)
         if self._wanted_end > head.filled_to:
             segment_can_grow = head.filled_to < self._segment_bytes
+            # Extend the current segment, or else create a spare file for the next one.
             if segment_can_grow or not pool:
                 return True
             needs_next_segment = head.offset + next_bytes > head.filled_to
@@ -218,10 +234,10 @@ class Reserve:
         return False
 
     def grow(self, policy: SyncPolicy) -> Sequence[Operation]:
-        """Return operations that prepare more space. They count only after `grown`.
+        """Return operations that prepare more space. The space counts only when the committer calls `grown`.
 
-        They extend the current segment if it needs that and may grow. Otherwise they extend the next
-        spare file, or create one.
+        They extend the current segment if that is short of space and below its size limit. Otherwise they extend the
+        next spare file, or create one if the pool is empty.
         """
         head = self._head
         pool = self._pool
@@ -240,7 +256,11 @@ class Reserve:
         return Create(spare.name), ZeroFill(spare.name, 0, spare.size)
 
     def grown(self) -> None:
-        """Count the space that the finished job has prepared, if that job came from `grow`."""
+        """Record the space that a finished job from `grow` has prepared, and end the cramped state.
+
+        The job has extended a spare file, created one, or extended the current segment. After any other job, this
+        does nothing.
+        """
         growing = self._growing
         if growing is None:
             return
@@ -255,7 +275,10 @@ class Reserve:
         self.holds_back = False
 
     def refused(self) -> bool:
-        """Note that a job found no space. If that job came from `grow`, the log is cramped: return True."""
+        """Handle a job that found no disk space. Return whether that job came from `grow`.
+
+        If it did, the log becomes cramped, and does not try to prepare space again until `retry`.
+        """
         if self._growing is None:
             return False
         self._growing = None

@@ -53,9 +53,8 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
     if not fs.exists(path):
         return None
     with closing(fs.open_read(path)) as file:
-        content = file.pread(
-            _BODY.size + _CRC.size + 1, 0
-        )  # one more byte shows a file that is too long
+        # Read one byte more than expected, to notice a file that is too long.
+        content = file.pread(_BODY.size + _CRC.size + 1, 0)
     if not content:
         raise CorruptLogError(
             directory,

@@ -83,7 +83,7 @@ class LogIdentity(msgspec.Struct, frozen=True):
     node: int
 
     def __post_init__(self) -> None:
-        """Refuse what a checkpoint cannot store."""
+        """Check that both fields fit into a checkpoint, and convert the cluster id to `bytes`."""
         msgspec.structs.force_setattr(self, "cluster_id", as_bytes("cluster_id", self.cluster_id))
         as_unsigned("node", self.node, 32)
         if len(self.cluster_id) != 16:

@@ -5,6 +5,9 @@ Recovery relies on two rules, and the operations that this file returns keep the
 * A segment is durable before the next one is created. So a later segment proves that the earlier one was complete.
 * Segments are retired one at a time, oldest first, and only when the whole log is durable. So after a crash the
   remaining segments are consecutive, and they hold the record that made the retired one unnecessary.
+
+Terms: a segment is one file of the log, and the head is the log's end. A group is a Raft group. To retire a segment
+is to delete its file, or to keep it in the pool as a "spare" for reuse. A "buffered" log does not sync every write.
 """
 
 from __future__ import annotations
@@ -75,7 +78,11 @@ class SegmentChain:
         self._draw_uid = draw_uid
 
     def begin_segment(self, policy: SyncPolicy) -> NewSegment:
-        """Move the head to the start of a new segment, which takes a spare file if there is one."""
+        """Move the head to the start of a new segment. Return the operations and the checkpoint that begin it.
+
+        The operations finish the previous segment, and then rename a spare file, or create a file if there is none.
+        The checkpoint is the segment's first record, and summarises every group.
+        """
         head = self._head
         previous = head.number
         previous_end = head.position if previous else 0
@@ -104,7 +111,10 @@ class SegmentChain:
         return NewSegment(operations, checkpoint, durable, uses_spare=spare is not None)
 
     def _finish_segment(self, policy: SyncPolicy) -> list[Operation]:
-        """Return the operations that must precede the next segment, and note the size of the current one."""
+        """Return the operations that finish the current segment, and remember the size of its file for later reuse.
+
+        They sync the segment if it has unsynced frames, and drop it from the page cache if the policy asks for that.
+        """
         head = self._head
         operations: list[Operation] = []
         if head.durable != head.position:
@@ -115,10 +125,11 @@ class SegmentChain:
         return operations
 
     def next_retirement(self, spare_bytes_min: int) -> Retirement | None:
-        """Return the next step that gives space back, if there is one. No job may be under way.
+        """Return the next step that frees disk space; None if there is none. No job may be under way.
 
-        Spare files for which the disk has no room go first, but the last one keeps `spare_bytes_min`.
-        Then follows the oldest segment, unless a group still has a batch there.
+        First, spare files that the disk has no room for are deleted or shortened; the last one keeps at least
+        `spare_bytes_min`. Then the oldest segment is retired, unless a group still has entries there. If the log has
+        unsynced frames, the step only syncs them, and the next call retires the segment.
         """
         head = self._head
         excess = self._pool.excess(spare_bytes_min)

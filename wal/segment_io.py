@@ -2,6 +2,9 @@
 
 Some policies need special files (O_DIRECT, O_DSYNC, advice to the page cache). Only a `TunableFilesystem` has
 them; for all others `wal.policy.with_fallbacks` has replaced such policies.
+
+A segment is one file of the log. A spare file is not part of the log: it waits to be reused or deleted. The deleter
+(`wal.deleter`) deletes files on a thread of its own, because that can take seconds.
 """
 
 from __future__ import annotations
@@ -103,6 +106,7 @@ class SegmentIO:
             case Unlink(name):
                 self._unlink(name)
             case SyncDir() if self.deleter and not is_finalizing():
+                # Both threads sync through the deleter, so that an error which one of them gets is seen by the other.
                 self.deleter.sync_dir()
             case SyncDir():
                 self._fs.sync_dir(self._directory)
@@ -147,13 +151,13 @@ class SegmentIO:
 
     def _zero_fill(self, file: File, offset: int, length: int) -> None:
         """Make a range read as zeros: write them, or only reserve the blocks if the disk is too slow for that."""
-        if self._needs_zeros:
+        if self._needs_zeros:  # the policy "zero_fill" demands them
             writes_zeros = True
         elif getattr(self._fs, "has_slow_zeros", False):
-            writes_zeros = (
-                False  # an emulated disk says so in advance, so that its cluster starts at once
-            )
+            # An emulated disk declares that it is slow, so that its cluster need not wait to measure that.
+            writes_zeros = False
         else:
+            # Direct I/O always gets zeros. Otherwise `admit` decides, by how much earlier zeros have delayed syncs.
             writes_zeros = self._mode.direct or self.zeros.admit(length)
         if writes_zeros:
             file.zero_fill(offset, length)

@@ -46,7 +46,10 @@ class SegmentReader:
         return Record(bytes(packed_header), body)
 
     def close_before(self, oldest: int) -> None:
-        """Close the files of the released segments before `oldest`, because an open file keeps its blocks."""
+        """Close the files of the segments before number `oldest`, which the log has dropped.
+
+        A deleted file keeps its disk space for as long as it is open.
+        """
         released = [number for number in self.open_files if number < oldest]
         for number in released:
             file = self.open_files.pop(number)

@@ -2,6 +2,10 @@
 
 `GroupLog` needs about 250 bytes of memory for each batch. This index needs 400 bytes for each MiB on the disk and
 8 bytes for each KiB, which is less than 1 % of the log.
+
+The index has two levels. A "span" is the batches that begin in the same MiB of a segment file. Within a span, the
+first batch of each KiB has a "mark", which packs its index and position into one integer. To release entries is to
+remove them from the start of the log.
 """
 
 from __future__ import annotations
@@ -48,9 +52,10 @@ class SparseGroupLog(GroupLog):
         return spans[after - 1] if after else None
 
     def position_before(self, index: int) -> int:
-        """Return where a search for a written entry should begin; 0 if the entry was released.
+        """Return the position from which to read forward to find entry `index`; 0 if its span was released.
 
-        That is the position of the last marked batch at or before the entry's, less than 1 KiB away.
+        That is the position of the last marked batch that begins at or before the entry. The entry's own batch
+        begins less than 1 KiB after it.
         """
         span = self.span_of(index)
         if span is None:
@@ -62,7 +67,11 @@ class SparseGroupLog(GroupLog):
         return span.position + (mark & position_mask)
 
     def place(self, ref: BatchRef) -> None:
-        """Note a batch if it is the first of a span or of a KiB."""
+        """Index a new batch: start a span if it is the first in its MiB, or add a mark if it is the first in its KiB.
+
+        Other batches are not stored. A batch without a body stands for records that a repair has lost, so its
+        indexes are also added to `lost`.
+        """
         if not ref.size:
             self.lost += (range(ref.base_index, ref.last_index + 1),)
         is_new_span = ref.position >> _SPAN_BITS != self._marked >> _SPAN_BITS

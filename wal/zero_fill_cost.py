@@ -33,7 +33,11 @@ class ZeroCost:
         """Bytes that are still only reserved, before zeros are tried again."""
 
     def admit(self, size: int) -> bool:
-        """Tell whether to write the next `size` zeros, instead of reserving their blocks."""
+        """Tell whether to write the next `size` bytes as zeros. If not, the caller only reserves their blocks.
+
+        During a pause the answer is False, and `size` counts towards the end of the pause. Otherwise this starts to
+        measure the cost of these zeros.
+        """
         if self._pause_bytes > 0:
             self._pause_bytes -= size
             return False
@@ -45,6 +49,8 @@ class ZeroCost:
         """Note the time of a sync after a step of zeros.
 
         The first sync writes the zeros, and the second does not. So their difference is the cost of the zeros.
+
+        After `SLOW_STEPS` slow steps in a row, zeros are paused for the next `PAUSE_BYTES`.
         """
         if self._with_zeros_ns is None:
             self._with_zeros_ns = took_ns
