@@ -9,7 +9,11 @@ from wal.arguments import as_bytes, wrong_type
 
 
 def byte_changes(changes: Iterable[Change[bytes]]) -> list[Change[bytes]]:
-    """Return changes whose keys and values are `bytes`. Other buffers are copied."""
+    """Check a batch of (key, value) pairs, and return it as a list in which keys and values are `bytes`.
+
+    A value of None, which deletes its key, stays None. Other buffer types are copied, and anything else raises
+    TypeError.
+    """
     if type(changes) is not list and isinstance(changes, Mapping):  # the first test is faster
         raise wrong_type("changes", "(key, value) pairs, as from items()", changes)
     batch = []

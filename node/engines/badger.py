@@ -80,9 +80,12 @@ class BadgerEngine(Engine[bytes]):
                 self._child = subprocess.Popen(command, stdin=child_socket.fileno())
             opening.callback(self._child.wait)
             opening.callback(self._child.kill)
+            # Make sure that the child is killed if this process dies. No process group is guarded, only its pid.
             guard = opening.enter_context(contextlib.closing(GroupGuard()))
             guard.guard(frozenset(), {self._child.pid})
+            # This sends nothing. It waits for the message with which the child reports that the database is open.
             self._ask()
+            # The opening has succeeded, so keep the cleanup steps for `close`.
             self._resources = opening.pop_all()
 
     @property
@@ -100,10 +103,11 @@ class BadgerEngine(Engine[bytes]):
         return self._between(as_bytes("start", start), as_bytes("end", end))
 
     def _between(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows of a range, which the child sends in growing pages."""
+        """Yield the rows with start ≤ key < end. They are fetched from the child in pages of growing size."""
         page_rows = FIRST_ROWS
         while start < end:
             *fields, has_more = self._ask(b"scan", start, end, b"%d" % page_rows)
+            # Keys and values alternate in the reply.
             keys = fields[::2]
             yield from zip(keys, fields[1::2], strict=True)
             if not has_more:
@@ -112,7 +116,10 @@ class BadgerEngine(Engine[bytes]):
             page_rows = min(4 * page_rows, ROWS_MAX)
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Check the changes against Badger's size limits, and have the child write them. A value of None deletes.
+
+        Raises EngineError without writing if the disk is almost full, because Badger would crash there.
+        """
         batch = byte_changes(changes)
         size = 0
         for key, value in batch:
@@ -123,10 +130,13 @@ class BadgerEngine(Engine[bytes]):
             if len(value or b"") > VALUE_BYTES_MAX:
                 raise ValueError(f"a badger value must have at most {VALUE_BYTES_MAX} bytes")
             size += len(key) + len(value or b"")
+        # As a margin, ask for twice the size of the batch.
         if not self._has_space(2 * size):
             raise EngineError(f"{self._directory}: {os.strerror(errno.ENOSPC)}")
+        # Release the read transactions of the snapshots that have ended since the last batch.
         while self._abandoned:
             self._ask(b"release", self._abandoned.popleft())
+        # The child replies with the total bytes that it has written. The increase counts as written by this node.
         written = int(self._ask(b"write", *chain.from_iterable(batch))[0])
         count_written_by_child(written - self._written_bytes)
         self._user_bytes += size
@@ -142,6 +152,8 @@ class BadgerEngine(Engine[bytes]):
                 for key, value in zip(fields[::2], fields[1::2], strict=True):
                     yield key, value, 0
         finally:
+            # The next batch releases the transaction. A request from here could interrupt another request, because
+            # the garbage collector may close this generator at any time.
             self._abandoned.append(name)
 
     def flush(self) -> None:
@@ -149,7 +161,10 @@ class BadgerEngine(Engine[bytes]):
         self._ask(b"sync")
 
     def stats(self) -> EngineStats:
-        """See `Engine.stats`. A node calls this for its status, so even an idle one notices the child's end."""
+        """Return the bytes received and written so far. Raises EngineError if the child process has died.
+
+        A node calls this for its status, so even an idle node notices that the child is gone.
+        """
         if self._is_open and self._child.poll() is not None:
             raise self._ended()
         return EngineStats(self._user_bytes, self._written_bytes)
@@ -160,6 +175,7 @@ class BadgerEngine(Engine[bytes]):
         Badger writes a table when it closes. Without space for that, the child is killed, which loses nothing.
         """
         if self._is_open:
+            # Leaving this block kills the child if it still runs, and closes the socket.
             with self._resources:
                 if not self._is_read_only and self._has_space(0):
                     self._ask(b"close")
@@ -169,13 +185,18 @@ class BadgerEngine(Engine[bytes]):
         return not self._replies.closed
 
     def _has_space(self, size: int) -> bool:
+        """Tell whether the disk has room for `size` bytes, in addition to the reserve for Badger's own writes."""
         try:
             return shutil.disk_usage(self._directory).free >= RESERVE_BYTES + size
         except OSError as error:
             raise EngineError(f"{self._directory}: {error.strerror}") from None
 
     def _ask(self, *fields: bytes | None) -> list[Any]:
-        """Send a request, and return its reply. Without fields, return the reply to the opening."""
+        """Send a request to the child, and return the fields of its reply. Raises EngineError if it fails or has died.
+
+        Without `fields`, nothing is sent. This then reads the message that the child sends after opening the
+        database.
+        """
         if not self._is_open:
             raise EngineError(f"{self._directory}: the engine is closed")
         try:
@@ -185,7 +206,9 @@ class BadgerEngine(Engine[bytes]):
         except OSError, EOFError:
             raise self._ended() from None
         except BaseException:
-            self._child.kill()  # the next request must not get the rest of this reply
+            # An interruption such as Ctrl-C may leave half a reply in the socket. End the child and the connection,
+            # so that the next request fails instead of reading that rest.
+            self._child.kill()
             self._socket.shutdown(socket.SHUT_WR)
             raise
         if failure is not None:
@@ -206,6 +229,7 @@ class BadgerEngine(Engine[bytes]):
         return [None if size < 0 else self._read(size) for size in sizes]
 
     def _read(self, size: int) -> bytes:
+        """Read exactly `size` bytes from the child. Raises EOFError if the connection ends first."""
         content: bytes = self._replies.read(size)
         if len(content) < size:
             raise EOFError
@@ -221,10 +245,11 @@ class BadgerEngine(Engine[bytes]):
 
 @contextlib.contextmanager
 def _disposable_copy(directory: Path) -> Iterator[Path]:
-    """Yield a temporary copy of a database, which Badger may change.
+    """Yield a temporary copy of a database directory, so that Badger can recover it without changing the original.
 
-    Badger opens the files of a killed process only if it may repair them. It never changes its tables, or
-    the value logs that are complete. So the copy has only links to those.
+    Badger opens the files of a killed process only if it may repair them. It never changes its tables (`.sst`) or
+    its complete value logs (all `.vlog` files but the newest). So the tables, and such logs above 1 MiB, are
+    symbolic links instead of copies.
     """
     complete_logs = sorted(directory.glob("*.vlog"))[:-1]
     linked = set(directory.glob("*.sst"))

@@ -33,6 +33,7 @@ class LmdbEngine(Engine[bytes]):
     has_checksums = False
 
     def __init__(self, directory: Path, *, read_only: bool = False) -> None:
+        """Open the database without automatic syncs, and begin the read transaction that `get` and `scan` use."""
         self._directory = directory
         self._user_bytes = 0
         self._written_bytes = 0
@@ -50,7 +51,7 @@ class LmdbEngine(Engine[bytes]):
             raise self._failure(error) from None
 
     def get(self, key: bytes) -> bytes | None:
-        """See `Engine.get`."""
+        """Return the value of a key, or None. A long key is looked up by its shortened form."""
         key = as_bytes("key", key)
         try:
             if len(key) <= _SHORT_MAX:
@@ -68,7 +69,11 @@ class LmdbEngine(Engine[bytes]):
         return self._between(as_bytes("start", start), as_bytes("end", end))
 
     def _between(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows of a range. Long keys are stored by their prefix, so the cursor starts there."""
+        """Yield the rows with start ≤ key < end, in order.
+
+        Only the first `_SHORT_MAX` bytes of a stored key are in key order. So the cursor starts at that prefix of
+        `start`, and rows before `start` are skipped.
+        """
         for key, value in self._items(self._reader, start[:_SHORT_MAX]):
             if key >= end:
                 return
@@ -76,13 +81,14 @@ class LmdbEngine(Engine[bytes]):
                 yield key, value
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Apply the changes in one write transaction. A value of None deletes its key."""
         changes = byte_changes(changes)
         written_before = written_by_this_thread()  # LMDB does not count what it writes
         size = 0
         try:
             with self._writer() as writer:
                 for key, value in changes:
+                    # Deleting a key that is too long is allowed: it cannot exist, so nothing happens.
                     if not key or (len(key) > _KEY_MAX and value is not None):
                         raise ValueError(
                             f"an lmdb key must have 1 to {_KEY_MAX} bytes, not {len(key)}"
@@ -93,6 +99,7 @@ class LmdbEngine(Engine[bytes]):
                     elif len(key) <= _SHORT_MAX:
                         writer.put(key, value)
                     else:
+                        # The stored key is shortened, so the value begins with the whole key and its length.
                         writer.put(_shortened(key), len(key).to_bytes(_LENGTH_BYTES) + key + value)
         except lmdb.Error as error:
             raise self._failure(error) from None
@@ -121,7 +128,10 @@ class LmdbEngine(Engine[bytes]):
 
     @contextmanager
     def _writer(self) -> Iterator[lmdb.Transaction[bytes]]:
-        """Run a write transaction. Reads continue after it, also if it fails."""
+        """Yield a write transaction, which commits at the end of the block unless the block raises.
+
+        The shared read transaction ends before it, and a new one begins after it in either case.
+        """
         self._reader.abort()  # LMDB cannot use a page again while a reader may see it
         try:
             with self._env.begin(write=True) as writer:
@@ -165,6 +175,6 @@ def _shortened(key: bytes) -> bytes:
 
 
 def _split(stored: bytes) -> tuple[bytes, bytes]:
-    """Split the stored value of a long key into the whole key and the real value."""
+    """Split the stored value of a long key, which is key length + key + value, into the key and the value."""
     end = _LENGTH_BYTES + int.from_bytes(stored[:_LENGTH_BYTES])
     return stored[_LENGTH_BYTES:end], stored[end:]

@@ -40,12 +40,16 @@ class ChecksummedEngine(Engine[bytes]):
     """See `Engine`. A read gives what was written, or raises `EngineError`."""
 
     def __init__(self, inner: Engine[bytes], directory: Path) -> None:
-        """Verify all records of `inner`, whose snapshots must be in order. It is closed if that fails."""
+        """Read and verify all records of `inner`, and keep their CRCs in memory. If that fails, close `inner`.
+
+        `inner.snapshot` must yield the keys in ascending order.
+        """
         self._inner = inner
         self._directory = directory
         self._crcs = MemoryEngine[int]()
         self._sum = 0
         try:
+            # Two different sums mean that the previous process ended during a batch.
             self._ended_in_write = len(_stored_sums(directory)) > 1
             self._crcs.batch(self._summed(verified_crcs(inner, directory)))
             self._descriptor = os.open(directory / CHECKSUM_FILE, os.O_WRONLY | os.O_CREAT, 0o600)
@@ -54,7 +58,7 @@ class ChecksummedEngine(Engine[bytes]):
             raise
 
     def get(self, key: bytes) -> bytes | None:
-        """See `Engine.get`."""
+        """Return the value of a key, or None. Raises `EngineError` if the value is lost or has a wrong CRC."""
         key = as_bytes("key", key)
         crc = self._crcs.get(key)
         if crc is None:
@@ -72,7 +76,10 @@ class ChecksummedEngine(Engine[bytes]):
     def _verified(
         self, crcs: Iterator[tuple[bytes, int]], rows: Iterator[tuple[bytes, bytes]]
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows of a scan. Raise `EngineError` if one is missing, unexpected or changed."""
+        """Yield the `rows` of a scan of the inner engine, and compare each with the expected (key, CRC) from `crcs`.
+
+        Raises `EngineError` if a row is missing, unexpected or changed. The CRC covers the key too.
+        """
         for expected, row in zip_longest(crcs, rows):
             if expected is None or row is None:
                 raise self._mismatch()
@@ -82,28 +89,34 @@ class ChecksummedEngine(Engine[bytes]):
             yield row
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Apply the changes to the inner engine, and update the CRCs in memory and their sum in the file `CHECKSUM`.
+
+        During the write, the file holds the sums before and after the batch. Afterwards it holds the new sum twice,
+        or the old one twice if the engine has refused the batch.
+        """
         batch = byte_changes(changes)
         crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
         added = sum(filter(None, crcs.values()))
         replaced = sum(filter(None, map(self._crcs.get, crcs)))
-        after = self._sum + added - replaced
+        new_sum = self._sum + added - replaced
         if self._ended_in_write:
-            self._write_sums(_NO_SUM, _NO_SUM)  # a second crash in a write causes a rebuild
+            # The previous process ended in a write, perhaps because of damage. Store sums that match nothing, so
+            # that the engine is rebuilt if this write crashes too.
+            self._write_sums(_NO_SUM, _NO_SUM)
         else:
-            self._write_sums(self._sum, after)  # a kill may leave either state
+            self._write_sums(self._sum, new_sum)  # a kill may leave either state
         try:
             self._inner.batch(batch, time_ms)
         except EngineError, ValueError:
             self._write_sums(self._sum, self._sum)
             raise
         self._crcs.batch(crcs.items())
-        self._sum = after
+        self._sum = new_sum
         self._ended_in_write = False
-        self._write_sums(after, after)
+        self._write_sums(new_sum, new_sum)
 
     def snapshot(self) -> Generator[Row[bytes]]:
-        """See `Engine.snapshot`. Damage is reported after the last row, before the snapshot is complete."""
+        """Yield all rows of the inner engine. At the end, raise `EngineError` if their CRCs have a wrong sum."""
         expected_sum = self._sum  # batches may change it while the snapshot is read
         found_sum = 0
         for row, crc in _with_crcs(self._inner, self._directory):
@@ -113,7 +126,7 @@ class ChecksummedEngine(Engine[bytes]):
             raise _wrong_sum(self._directory)
 
     def flush(self) -> None:
-        """See `Engine.flush`."""
+        """Sync the inner engine, and then the file `CHECKSUM` with the current sum."""
         self._inner.flush()
         self._write_sums(self._sum, self._sum)
         datasync(self._descriptor)
@@ -136,6 +149,7 @@ class ChecksummedEngine(Engine[bytes]):
             yield key, crc
 
     def _write_sums(self, before: int, after: int) -> None:
+        """Overwrite `CHECKSUM` with the two sums that the next opening accepts. This does not sync the file."""
         try:
             os.pwrite(self._descriptor, _SUMS.pack(before, after), 0)
         except OSError as error:
@@ -146,7 +160,11 @@ class ChecksummedEngine(Engine[bytes]):
 
 
 def verified_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[bytes, int]]:
-    """Yield each key with the CRC of its record. At the end, raise `EngineError` for a wrong sum."""
+    """Read all records of an engine, and yield each key with the CRC of its record.
+
+    Raises `EngineError` if a lookup cannot find a record, or at the end if the CRCs do not add up to a sum in the
+    file `CHECKSUM`.
+    """
     sums = _stored_sums(directory)
     total = 0
     for (key, value, _), crc in _with_crcs(engine, directory):

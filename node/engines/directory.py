@@ -17,6 +17,9 @@ written only means that the next start rebuilds the engine.
 
 In `engine/GROUP/`, the file `OWNER` names the cluster and the group. `ENGINE` names the engine; without that file,
 it is the engine of `CLUSTER.json`.
+
+An *engine* is the key-value store that holds the state machine of one Raft group. The engine `ledger` is special:
+it keeps a signed history, and verifies all of it when it opens.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ _CLOSED: Final = "closed\n"
 
 
 def engine_class(name: str) -> Callable[..., Engine[bytes]]:
-    """Import one of `DISK_ENGINES`."""
+    """Import the module of the disk engine called `name`, and return its class. Raises ValueError for other names."""
     if name not in DISK_ENGINES:
         raise ValueError(f"unknown disk engine {name!r}; choose from: {', '.join(DISK_ENGINES)}")
     module, kind, _ = DISK_ENGINES[name]
@@ -67,7 +70,10 @@ def engine_class(name: str) -> Callable[..., Engine[bytes]]:
 
 
 def open_engine(name: str, directory: Path | str) -> Engine[bytes]:
-    """Open or create one of `DISK_ENGINES`. Raises `EngineError`, OSError."""
+    """Open or create the disk engine `name` in `directory`. Raises `EngineError`, OSError.
+
+    An engine that cannot detect damage by itself is wrapped in a `ChecksummedEngine`.
+    """
     make = engine_class(name)
     directory = Path(as_path("directory", directory))
     directory.mkdir(parents=True, exist_ok=True)
@@ -76,7 +82,11 @@ def open_engine(name: str, directory: Path | str) -> Engine[bytes]:
 
 
 def is_trusted(directory: Path) -> bool:
-    """Tell whether the next start would continue with the files of an engine."""
+    """Tell whether the next start would keep the engine's files in `directory` instead of rebuilding them.
+
+    It keeps them if the engine was closed cleanly, or was opened since the machine last booted, so that no power
+    cut can have happened.
+    """
     if not directory.exists():
         return False
     state = _text_of(directory.with_suffix(".state"))
@@ -114,7 +124,9 @@ class EngineDirectory:
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
         was_trusted = is_trusted(self._path)
-        self.distrust()  # damaged files may end this process; then the next one removes them
+        # Mark the files as untrusted while they are opened. If damage crashes this process, the next start rebuilds
+        # them instead of crashing again.
+        self.distrust()
         if not was_trusted:
             reason = "a power cut or an error stopped the engine" if self._path.exists() else ""
             self._recreate(reason)
@@ -131,17 +143,24 @@ class EngineDirectory:
                 )
             self.engine = self._with_overflow(open_engine(self._name, self._path))
         except EngineError as error:
+            # A damaged ledger is evidence, so move it aside under a unique name instead of deleting it.
             if self._name == "ledger":
                 self._path.rename(tempfile.mkdtemp(DAMAGED, f"{group}-", self._path.parent))
             self._recreate(str(error))
 
     def fail(self) -> None:
-        """Have the next start rebuild the engine after an error. A ledger stays, because it checks itself then."""
+        """After an engine error, make the next start rebuild the engine.
+
+        A ledger is exempt, because it verifies all its entries when it is opened.
+        """
         if self._name != "ledger":
             self.distrust()
 
     def trust(self) -> None:
-        """Note that the engine holds a complete state. Unless a backlog waits, the next start may use its files."""
+        """Record that the engine holds a complete state, so that the next start may keep its files.
+
+        The state file is not written while batches wait in memory for disk space, because the files lack them.
+        """
         self._is_complete = True
         if not self.engine.is_behind:
             with self._unless_full():
@@ -149,7 +168,12 @@ class EngineDirectory:
 
     @contextlib.contextmanager
     def incomplete(self) -> Iterator[None]:
-        """Let the next start remove the files if the process ends within this block. This needs no sync."""
+        """Mark the engine's files as untrusted during a `with` block, so that a crash within it causes a rebuild.
+
+        This overwrites the first byte of the state file, and restores it after the block. The mark stays if the
+        block raises, or if batches then wait in memory for disk space. No sync is needed, because the files of an
+        open engine are never trusted after a power cut.
+        """
         with self._state.open("r+b", buffering=0) as file:
             first_byte = file.read(1)
             was_complete = self._is_complete
@@ -169,7 +193,7 @@ class EngineDirectory:
             sync(file.fileno())
 
     def clear(self, reason: str = "") -> None:
-        """Replace `engine` by an empty one."""
+        """Close the engine, delete its files, and replace it with an empty one. A `reason` is reported to the user."""
         self.distrust()
         with contextlib.suppress(EngineError, OSError):  # its files are removed anyway
             self.engine.close()
@@ -201,15 +225,19 @@ class EngineDirectory:
         return self._measured_bytes
 
     def shrink(self, state_bytes: int) -> bool:
-        """Rewrite the files if they are mostly dead data. Tell whether that was done.
+        """On a full disk, free space by rewriting the engine's files with only the live rows. Return whether it did.
 
-        LMDB never returns freed pages, and RocksDB compacts only after further writes and with free space.
-        No snapshot of the engine may be open.
+        `state_bytes` is the size of the live data. The files are rewritten only if they are at least twice as large
+        as that data needs. A ledger, or a state above `SHRINK_BYTES_MAX`, is never rewritten.
+
+        The engines do not do this themselves: LMDB never returns freed pages, and RocksDB compacts only after
+        further writes and with free space. No snapshot of the engine may be open.
         """
         if not isinstance(self.engine, OverflowEngine) or state_bytes > SHRINK_BYTES_MAX:
             return False
         size = _bytes_in(self._path)
         state_bytes = max(state_bytes, SHRINK_BYTES_MIN)
+        # `_overhead` is the ratio of file size to state size that the last rewrite reached.
         if size < 2 * self._overhead * state_bytes:
             return False
         self.distrust()
@@ -221,7 +249,10 @@ class EngineDirectory:
         return True
 
     def close(self) -> None:
-        """Sync and close the engine."""
+        """Sync and close the engine. If its files hold the complete state, mark them as cleanly closed.
+
+        A full disk is reported, but raises no error.
+        """
         with self._unless_full():
             with contextlib.closing(self.engine):
                 self.engine.flush()
@@ -229,7 +260,10 @@ class EngineDirectory:
                 self._write_state(_CLOSED)
 
     def _write_state(self, text: str) -> None:
-        """Write the state file. First write the files that a start checks when it trusts that state."""
+        """Write `text` to the state file, which lets the next start trust the engine's files.
+
+        That start also reads the files with the owner, the engine's name and the format, so they are written first.
+        """
         if not (self._path / _OWNER_FILE).exists():
             write_atomically(self._path / _OWNER_FILE, self._owner)
         if not engine_in(self._path):
@@ -239,7 +273,7 @@ class EngineDirectory:
 
     @contextlib.contextmanager
     def _unless_full(self) -> Iterator[None]:
-        """Leave the block if the disk is full, and report that."""
+        """Run a `with` block. If it fails because the disk is full, report that and suppress the error."""
         try:
             yield
         except (EngineError, OSError) as error:
@@ -248,7 +282,7 @@ class EngineDirectory:
             self._tell(f"engine {self._name}: the disk is full; the log has all data ({error})")
 
     def _recreate(self, reason: str) -> None:
-        """Make `engine` a new, empty engine. Report the `reason`, if there is one."""
+        """Delete the engine's files, and set `engine` to a new, empty engine. Report the `reason`, if there is one."""
         if reason:
             self._tell(
                 f"engine {self._name} is being rebuilt from the snapshot and the log: {reason}"
@@ -256,12 +290,14 @@ class EngineDirectory:
         if self._name == "ledger":
             self.engine = self._with_overflow(self._create())
             return
-        self.engine = self._with_overflow(None)  # on a full disk, it stays without files for now
+        # Begin with an engine that has no files and keeps its batches in memory. It stays in use if the disk is too
+        # full to create the real one.
+        self.engine = self._with_overflow(None)
         with self._unless_full():
             self.engine = self._with_overflow(self._create())
 
     def _create(self) -> Engine[bytes]:
-        """Remove the engine's files, and open it empty."""
+        """Delete the engine's files, and return a new, empty engine. Except for a ledger, a full disk raises ENOSPC."""
         if self._path.exists():
             shutil.rmtree(self._path)
         # LMDB maps a sparse file. Without space, that would end the process with SIGBUS.
@@ -270,9 +306,10 @@ class EngineDirectory:
         return open_engine(self._name, self._path)
 
     def _with_overflow(self, engine: Engine[bytes] | None) -> Engine[bytes]:
-        """Return the engine with a backlog, in which batches wait while the disk is full.
+        """Return the engine, set up to keep its batches in a backlog in memory while the disk is full.
 
-        The ledger has its own backlog, because its proofs must cover the entries that wait.
+        The ledger has its own backlog, because its proofs must cover the entries that wait. Any other engine is
+        wrapped. If `engine` is None, the wrapper creates one at its first write.
         """
         if isinstance(engine, LedgerEngine):
             engine.keeps_backlog = True

@@ -54,7 +54,10 @@ def pack_prefix(size: int, *, is_last: bool = False) -> bytes:
 
 
 def unpack_entry(stored: bytes) -> LedgerEntry | None:
-    """Decode a leaf and its hash; None if they do not match."""
+    """Decode a stored entry without its size prefix; None if it is damaged.
+
+    `stored` is the leaf (the fields, key and data in the layout above), followed by the hash of the leaf.
+    """
     from node.engines.merkle import leaf_hash  # it loads OpenSSL, which most clients do not need
 
     leaf = stored[:-HASH_BYTES]
@@ -70,10 +73,11 @@ def unpack_entry(stored: bytes) -> LedgerEntry | None:
 def read_entries(
     path: Path, offset: int = 0, first: int = 0
 ) -> Iterator[tuple[LedgerEntry, int, bool]]:
-    """Yield the entries from number `first` on, which begins at `offset`. Stop at a torn tail.
+    """Read and verify the entries of a ledger file, beginning with entry number `first` at the byte `offset`.
 
-    Each comes with its size (without the prefix), and whether it ends a batch. Raises `EngineError`, which
-    names the first damaged entry, and OSError.
+    Yields (entry, its size without the prefix, whether it ends a batch). An incomplete entry at the end of the
+    file, which a kill may leave, ends the reading without an error. Raises `EngineError` for the first damaged
+    entry, and OSError.
     """
     number = first
     previous_hash = None if first else NO_LINK  # unknown in the middle of the file

@@ -41,7 +41,10 @@ class BuildError(StartError):
 
 
 def program_path() -> Path:
-    """Return where the program is, or will be."""
+    """Return the program's path in the user's cache directory, whether or not it is built yet.
+
+    The path contains a hash of the platform and the Go source, so a changed source gets a new build.
+    """
     digest = hashlib.sha256(f"{sys.platform} {platform.machine()}".encode())
     for path in [*sorted(SOURCE.glob("*.go")), SOURCE / "go.mod", SOURCE / "go.sum"]:
         digest.update(path.read_bytes())
@@ -67,6 +70,7 @@ def built_program() -> Path:
         program.parent.mkdir(parents=True, exist_ok=True)
         with program.with_name("lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
+            # Another process may have built the program while this one waited for the lock.
             if not program.exists():
                 _build(go, program)
     except OSError as error:
@@ -83,6 +87,7 @@ def find_go() -> str:
         raise BuildError(f"{NEEDS_GO}, which is not installed; {_HOW_TO_INSTALL}")
     version = _run(go, "env", "GOVERSION", cwd=Path("/")).stdout.strip()
     minor = version.removeprefix("go1.").partition(".")[0]
+    # `_GO_MIN` is below the version that the program needs, because such a Go downloads the newer compiler itself.
     if minor.isdecimal() and int(minor) < _GO_MIN:
         raise BuildError(f"{NEEDS_GO}, but {go} is {version}; {_HOW_TO_INSTALL}")
     return go
@@ -110,6 +115,7 @@ def _build(go: str, program: Path) -> None:
 
 
 def _run(*command: str, cwd: Path) -> subprocess.CompletedProcess[str]:
+    """Run a Go command with the build settings in `_SETTINGS`, and capture its output. The caller checks the result."""
     return subprocess.run(
         command,
         cwd=cwd,

@@ -31,14 +31,15 @@ class KeyIndex:
         """For each bucket, the keys that were added since it was last sorted."""
 
     def add(self, key: bytes) -> None:
-        """Add a key."""
+        """Add a key to the unsorted keys of its bucket. Once there are `BUCKET_KEYS` of those, sort the bucket."""
         fresh = self._fresh[bisect_right(self._bounds, key)]
         fresh.append(key)
         if len(fresh) >= BUCKET_KEYS:
+            # This call sorts the bucket, and splits it if needed. The bucket's number is of no use here.
             self._sorted_bucket(key)
 
     def discard(self, key: bytes) -> None:
-        """Remove a key."""
+        """Remove a key, which must be in the set. An emptied bucket is removed too, unless it is the only one."""
         number = self._sorted_bucket(key)
         keys = self._sorted[number]
         del keys[bisect_left(keys, key)]
@@ -48,8 +49,13 @@ class KeyIndex:
             del self._bounds[max(0, number - 1)]
 
     def discard_all(self, removed: list[bytes]) -> None:
-        """Remove keys. Neighbours that come in order, as from a range, are removed together."""
-        if len(removed) == 1:  # most batches remove one page of the history
+        """Remove keys, which must all be in the set.
+
+        The keys are handled in runs of up to `RUN_KEYS`. If a run matches consecutive keys of one bucket, as after
+        the deletion of a range, it is removed as one slice. Otherwise its keys are removed one by one.
+        """
+        # A shortcut for the most common case.
+        if len(removed) == 1:
             self.discard(removed[0])
             return
         first = 0
@@ -68,13 +74,17 @@ class KeyIndex:
             first += len(run)
 
     def between(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
-        """Yield the keys with start ≤ key < end, in order. The set must not change meanwhile."""
+        """Yield the keys with start ≤ key < end, in order, in lists of up to `RUN_KEYS` keys.
+
+        The set must not change meanwhile.
+        """
         while start < end:
             number = self._sorted_bucket(start)
             keys = self._sorted[number]
             low = bisect_left(keys, start)
             high = bisect_left(keys, end)
             is_last_bucket = number == len(self._bounds)
+            # The next round continues at the lower bound of the next bucket.
             start = end if is_last_bucket else self._bounds[number]
             for first in range(low, high, RUN_KEYS):
                 yield keys[first : min(first + RUN_KEYS, high)]

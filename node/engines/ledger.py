@@ -9,6 +9,10 @@ checks the whole file, and a read checks its entry.
 
 `head.json` has `size`, `root`, `public_key`, and the Ed25519 `signature` of "raftdeck ledger head SIZE ROOT".
 A scan hashes each entry that it reads. A faster scan would need a sorted copy, which the hashes would not protect.
+
+The *head* is the number of entries and the root of their Merkle tree. The *place* of an entry is its offset and its
+size, packed into one integer. A *block* is `BLOCK_LEAVES` consecutive entries. The *backlog* holds the batches that
+wait in memory while the disk is full.
 """
 
 from __future__ import annotations
@@ -77,6 +81,7 @@ class CheckedLedger:
         """Where each block of `BLOCK_LEAVES` entries begins in the file."""
         head = directory / HEAD_FILE
         self.signed = read_head(head) if head.exists() else None
+        # Only complete batches count. The entries of a last batch that a kill has cut short are ignored.
         batch: list[_Summary] = []
         for entry, size, ends_batch in read_entries(self._path):
             batch.append(_Summary(entry.key, entry.data is None, size, entry.hash))
@@ -87,11 +92,15 @@ class CheckedLedger:
             self.require(self.signed, head)
             stored_secret = directory.with_suffix(".key").read_bytes()
             secret = stored_secret[:_SECRET_BYTES].ljust(_SECRET_BYTES)  # it may be damaged
+            # Ed25519 is deterministic, so signing again with this node's secret must give the same head.
             if self.signed != SignedHead.sign(self.signed.size, self.signed.root, secret):
                 raise EngineError(f"{head}: it was not signed with this node's key")
 
     def require(self, head: SignedHead, source: Path) -> None:
-        """Raise `EngineError` unless the ledger begins with the entries of a head."""
+        """Raise `EngineError` unless the ledger's first `head.size` entries have the root that `head` has signed.
+
+        `source` is the file that the head came from, for the error message.
+        """
         if head.size > self.tree.size:
             raise EngineError(
                 f"{self._path}: entries {self.tree.size} to {head.size - 1} are missing;"
@@ -101,7 +110,11 @@ class CheckedLedger:
             raise EngineError(f"{self._path}: these are not the entries that {source} has signed")
 
     def _index_batch(self, batch: list[_Summary]) -> None:
-        """Add the batch that begins at `end` to the index of keys and to the tree."""
+        """Account for a batch that follows the last complete one in the file.
+
+        Each key gets the place of its new entry, or is removed for a tombstone. The entries' hashes join the Merkle
+        tree, and `end` and the link of the hash chain advance past the batch.
+        """
         places = []
         end = self.end
         for number, entry in enumerate(batch, self.tree.size):
@@ -121,7 +134,10 @@ class CheckedLedger:
         return [entry.hash for entry in self._entries(block, BLOCK_LEAVES)]
 
     def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
-        """Yield `count` entries from the file, from the start of a block on."""
+        """Yield `count` entries from the file, beginning with the first entry of block number `block`.
+
+        Raises `EngineError` if the file has fewer.
+        """
         offset = self._block_offsets[block] if block else 0
         found = 0
         for entry, _, _ in islice(read_entries(self._path, offset, block * BLOCK_LEAVES), count):
@@ -135,6 +151,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     """See `Engine`."""
 
     def __init__(self, directory: Path) -> None:
+        """Open or create the ledger in `directory`, verify it, and cut off an incomplete last batch."""
         has_known_format(directory, FORMAT)  # a newer ledger is refused before anything is written
         (directory / ENTRIES_FILE).touch(0o600)
         self._secret = _secret_in(directory.with_suffix(".key"))
@@ -156,7 +173,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         return bool(self._backlog.batches)
 
     def get(self, key: bytes) -> bytes | None:
-        """See `Engine.get`."""
+        """Return the value in the newest entry of a key; None if the key does not exist or was deleted."""
         key = as_bytes("key", key)
         place = self._places.get(key)
         return None if place is None else self._entry_at(place).data
@@ -167,7 +184,10 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         return ((key, self._entry_at(place).data or b"") for key, place in places)
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Append one entry for each change, as one atomic batch. Each entry includes the hash of the one before it.
+
+        With `keeps_backlog`, a batch that does not fit on the disk waits in memory.
+        """
         as_unsigned("time_ms", time_ms)
         pieces: list[bytes] = []  # three for each entry: prefix, leaf and hash
         batch: list[_Summary] = []
@@ -181,11 +201,13 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             self._user_bytes += len(key) + len(value or b"")
         if not batch:
             return
-        pieces[-3] = pack_prefix(batch[-1].size, is_last=True)  # marks the batch as complete
+        # Replace the last entry's prefix with one that marks the end of the batch.
+        pieces[-3] = pack_prefix(batch[-1].size, is_last=True)
         if self.keeps_backlog:
             self._backlog.add(pieces, sum(map(len, pieces)))
         else:
             self._append(pieces)
+        # The batch waits in the backlog, so reads must find its entries in memory.
         if self.is_behind:
             self._unwritten.update(_placed(pieces, self.end))
         self._index_batch(batch)
@@ -203,6 +225,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         except OSError as error:
             os.ftruncate(self._descriptor, self._written_end)
             raise EngineError(f"{self._path}: {error.strerror}") from None
+        # If the batch came from the backlog, reads can take its entries from the file from here on.
         if self._unwritten:
             for place, _ in _placed(pieces, self._written_end):
                 self._unwritten.pop(place, None)
@@ -225,7 +248,11 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             yield entry.key, entry.data, entry.timestamp
 
     def prove(self, key: bytes = b"", earlier: int = 0) -> Proof:
-        """Prove the value of a key, if it has one, and that the first `earlier` entries are unchanged."""
+        """Return the signed current head, with two Merkle proofs that a client can check.
+
+        The first proves that the newest entry of `key` is in the ledger; it is empty if the key has no value. The
+        second proves that the ledger still begins with the entries that it had at the size `earlier`.
+        """
         tree = self.tree
         place = self._places.get(key)
         entry = None if place is None else self._entry_at(place)
@@ -246,12 +273,16 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         return EngineStats(self._user_bytes, self._written_end - self._opened_end)
 
     def close(self) -> None:
-        """Close the file, and write the signed head if the file has all its entries."""
+        """Close the file, and store the signed head in `head.json`.
+
+        If entries still wait in the backlog, no head is written, because it would sign entries that the file lacks.
+        """
         if self._descriptor < 0:
             return
         try:
             if self.is_behind:
                 return
+            # Computing the root may read entries, so it comes before the file is closed.
             head = msgspec.json.encode(self.prove().head).decode()
         finally:
             os.close(self._descriptor)
@@ -294,7 +325,10 @@ def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, LedgerEntry
 
 
 def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
-    """Read a head (or decode its `content`), and check its signature. Raises `EngineError`, OSError."""
+    """Read the signed head in the file `path`, and check its signature. Raises `EngineError`, OSError.
+
+    If `content` is given, it is decoded instead of the file, and `path` only appears in error messages.
+    """
     if content is None:
         content = path.read_bytes()
     try:
@@ -307,9 +341,10 @@ def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
 
 
 def _secret_in(path: Path) -> bytes:
-    """Return the secret in a file. If there is none, make one."""
+    """Return the signing secret in the file `path`. If the file is missing or too short, store a new random secret."""
     secret = path.read_bytes()[:_SECRET_BYTES] if path.exists() else b""
     if len(secret) < _SECRET_BYTES:
         secret = os.urandom(_SECRET_BYTES)
-        write_atomically(path, secret)  # in place, a power cut could leave zeros
+        # Write atomically, because a power cut during a plain write could leave an all-zero secret.
+        write_atomically(path, secret)
     return secret

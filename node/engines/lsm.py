@@ -34,6 +34,7 @@ class RocksEngine(Engine[bytes]):
     """See `Engine`. Opening reads and checks all records."""
 
     def __init__(self, directory: Path, *, read_only: bool = False) -> None:
+        """Open the database, and read all of it once to find damage. Raises `EngineError`."""
         self._directory = directory
         self._user_bytes = 0
         self._options = self._make_options()
@@ -44,13 +45,16 @@ class RocksEngine(Engine[bytes]):
         except Exception as error:
             raise self._failure(error) from None
         try:
-            deque(self.snapshot(), 0)  # RocksDB verifies a block only when it reads it
+            # Read and discard every row, because RocksDB verifies a block only when it reads it.
+            deque(self.snapshot(), 0)
         except EngineError:
             self.close()
             raise
 
     def _make_options(self) -> rocksdict.Options:
+        """Return RocksDB's settings: raw keys, no compression, and little memory, as nodes share a machine."""
         table = rocksdict.BlockBasedOptions()
+        # Use 10 bits per key, in a full filter and not a block-based one.
         table.set_bloom_filter(10, False)
         table.set_block_cache(rocksdict.Cache(CACHE_BYTES))
         options = rocksdict.Options(raw_mode=True)
@@ -58,10 +62,12 @@ class RocksEngine(Engine[bytes]):
         options.set_compression_type(rocksdict.DBCompressionType.none())
         options.set_write_buffer_size(MEMTABLE_BYTES)
         options.set_max_bytes_for_level_base(4 * MEMTABLE_BYTES)
-        options.set_bytes_per_sync(MIB)  # so that the node's log never waits behind a whole file
+        # Write files out in small steps, so that a sync of the node's log never waits for a whole table file.
+        options.set_bytes_per_sync(MIB)
         options.set_max_open_files(FILES_MAX)
         options.set_keep_log_file_num(2)
-        # By default, RocksDB drops a damaged record of its log, and all later ones, in silence.
+        # Tolerate damage only at the end of RocksDB's own log. By default, it would silently drop a damaged
+        # record anywhere, and all later ones.
         options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.tolerate_corrupted_tail_records())
         options.enable_statistics()
         return options
@@ -76,14 +82,16 @@ class RocksEngine(Engine[bytes]):
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See `Engine.scan`."""
+        """Yield the rows with start ≤ key < end, in order."""
         start, end = as_bytes("start", start), as_bytes("end", end)
         bounded = rocksdict.ReadOptions()
-        bounded.set_iterate_upper_bound(end)  # or RocksDB would visit every tombstone behind it
+        # Let RocksDB stop at `end` itself. Otherwise it would visit all tombstones after `end` to find the next
+        # row.
+        bounded.set_iterate_upper_bound(end)
         return self._items(start, bounded)
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Apply the changes as one atomic write, without a sync. A value of None deletes its key."""
         batch = rocksdict.WriteBatch(raw_mode=True)
         size = 0
         for key, value in byte_changes(changes):
@@ -104,7 +112,7 @@ class RocksEngine(Engine[bytes]):
             yield key, value, 0
 
     def flush(self) -> None:
-        """See `Engine.flush`."""
+        """Sync RocksDB's own write-ahead log, which makes all changes durable."""
         try:
             self._db.flush_wal(sync=True)
         except Exception as error:
@@ -131,9 +139,11 @@ class RocksEngine(Engine[bytes]):
             while (key := cursor.key()) is not None:
                 yield key, cursor.value()
                 cursor.next()
-            cursor.status()  # without this, a damaged block would look like the end
+            # This raises if an error ended the loop. Without it, a damaged block would look like the end.
+            cursor.status()
         except Exception as error:
-            cursor = None  # in the traceback, it would keep the database open and locked
+            # The traceback keeps this frame alive. A cursor in it would keep the database open and locked.
+            cursor = None
             raise self._failure(error) from None
 
     def _failure(self, error: Exception) -> EngineError:
@@ -144,6 +154,7 @@ class BlobEngine(RocksEngine):
     """RocksDB with separated values."""
 
     def _make_options(self) -> rocksdict.Options:
+        """Extend the settings, so that values of `BLOB_BYTES_MIN` or more go to separate, garbage-collected files."""
         options = super()._make_options()
         options.set_enable_blob_files(True)
         options.set_min_blob_size(BLOB_BYTES_MIN)

@@ -19,9 +19,12 @@ class MemoryEngine(Engine[V]):
     """See `Engine`. Nothing outlives the process."""
 
     def __init__(self) -> None:
+        """Start empty. A dictionary holds the values, and an index keeps the keys in order for scans."""
         self._values: dict[bytes, V] = {}
         self._index = KeyIndex()
-        if type(self) is MemoryEngine:  # every put calls `get`, but a subclass may override it
+        # `get` is called very often, so use the dictionary's method directly. Not in a subclass, where this would
+        # hide an overriding `get`.
+        if type(self) is MemoryEngine:
             self.get = self._values.get  # type: ignore[method-assign, assignment]  # the same result
 
     def get(self, key: bytes) -> V | None:
@@ -29,21 +32,25 @@ class MemoryEngine(Engine[V]):
         return self._values.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
-        """See `Engine.scan`."""
+        """Yield the (key, value) pairs with start ≤ key < end, in order."""
         value_of = self._values.__getitem__
-        # The values of each run of keys are fetched in one C loop, which is faster (`index.RUN_KEYS`).
+        # The index yields the keys in short lists, called runs. Fetching all values of a run in one C loop
+        # is faster than fetching them one at a time.
         runs = self._index.between(start, end)
         row_runs = (zip(keys, list(map(value_of, keys)), strict=True) for keys in runs)
         return chain.from_iterable(row_runs)
 
     def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Apply the changes in order, and keep the index of keys up to date. A value of None deletes its key."""
         values = self._values
-        removed: list[bytes] = []  # the index removes many keys at once faster
+        # Collect the deleted keys, because the index removes many keys faster in one call.
+        removed: list[bytes] = []
         for key, value in changes:
             if value is not None:
                 if key not in values:
-                    if removed:  # this batch may have deleted the key, which is still in the index
+                    # If this batch has deleted the same key, the index still has it. So remove the collected keys
+                    # first.
+                    if removed:
                         self._index.discard_all(removed)
                         removed.clear()
                     self._index.add(key)
@@ -54,9 +61,13 @@ class MemoryEngine(Engine[V]):
             self._index.discard_all(removed)
 
     def snapshot(self) -> Generator[Row[V]]:
-        """Yield all rows from a shallow copy. A value that is replaced meanwhile is freed once it was yielded."""
+        """Yield all rows as (key, value, 0) from a shallow copy, so that writes may continue meanwhile.
+
+        Each row is removed from the copy when it is yielded, so that values which were replaced can be freed early.
+        """
         keys = list(self._values)
         values = list(self._values.values())
+        # Hide large copies from the garbage collector, whose next pass over them would stall the node.
         if len(keys) > COLLECTED_KEYS_MAX:
             gc.freeze()
         while keys:

@@ -21,7 +21,10 @@ def _node_hash(left: bytes, right: bytes) -> bytes:
 
 
 def _root_of(level: Sequence[bytes]) -> bytes:
-    """Return the root above some hashes. In each level, a hash without a partner moves up unchanged."""
+    """Return the Merkle root of a list of hashes, by hashing them in pairs, level by level.
+
+    A last hash without a partner moves up to the next level unchanged.
+    """
     while len(level) > 1:
         parents = list(map(_node_hash, level[::2], level[1::2], strict=False))
         if len(level) % 2:
@@ -40,7 +43,11 @@ class MerkleTree:
     """A tree that only grows. Leaves count from 0."""
 
     def __init__(self, read_block: Callable[[int], list[bytes]], block: int = BLOCK_LEAVES) -> None:
-        """`read_block(n)` returns the leaf hashes of a complete block. `block` is a power of two."""
+        """Start with no leaves. To save memory, the tree keeps only the root of each complete block of leaves.
+
+        `block` is the number of leaves in a block, a power of two. When a proof needs the leaf hashes of the
+        complete block number n, the tree calls `read_block(n)`.
+        """
         self.size = 0
         self._read_block = read_block
         self._block = block
@@ -50,13 +57,13 @@ class MerkleTree:
         """The roots of the complete subtrees of each width, from left to right."""
 
     def extend(self, leaves: Sequence[bytes]) -> None:
-        """Append leaf hashes."""
+        """Append leaf hashes. For each block that becomes complete, store its root and drop its leaves from memory."""
         self.size += len(leaves)
         self._newest += leaves
-        whole = len(self._newest) - len(self._newest) % self._block
-        for start in range(0, whole, self._block):
+        complete_leaves = len(self._newest) - len(self._newest) % self._block
+        for start in range(0, complete_leaves, self._block):
             self._add_subtree(self._block, _root_of(self._newest[start : start + self._block]))
-        del self._newest[:whole]
+        del self._newest[:complete_leaves]
 
     def root(self, size: int) -> bytes:
         """Return the root that the tree had with `size` leaves."""
@@ -64,7 +71,10 @@ class MerkleTree:
         return self._subtree(0, size) if size else EMPTY_ROOT
 
     def prove_inclusion(self, leaf: int, size: int) -> list[bytes]:
-        """Return the audit path of a leaf in the tree of `size` leaves (RFC 6962 §2.1.1)."""
+        """Return the proof that leaf number `leaf` is in the tree of the first `size` leaves (RFC 6962 §2.1.1).
+
+        The proof is the hashes of the siblings on the way from the leaf up to the root.
+        """
         assert 0 <= leaf < size <= self.size
         path = []
         start, end = 0, size
@@ -74,33 +84,45 @@ class MerkleTree:
         return path[::-1]
 
     def prove_consistency(self, earlier: int, size: int) -> list[bytes]:
-        """Return the proof that the tree of `size` leaves continues an earlier one (§2.1.2)."""
+        """Return the hashes which prove that the tree of `size` leaves extends the tree of its first `earlier` leaves.
+
+        They are ordered from the bottom up, as in RFC 6962 §2.1.2.
+        """
         assert 0 <= earlier <= size <= self.size
         path = []
         start, end = 0, size
         while 0 < earlier < end:  # descend to the subtree that ends where the earlier tree ends
             sibling, start, end = self._descend(earlier - 1, start, end)
             path.append(sibling)
-        if start:  # otherwise this subtree is the earlier tree, whose root the reader has
+        # The proof includes the root of that subtree, unless it starts at leaf 0. Then it is the whole earlier
+        # tree, whose root the verifier already has.
+        if start:
             path.append(self._subtree(start, end))
         return path[::-1]
 
     def _add_subtree(self, width: int, root: bytes) -> None:
-        """Store the root of a complete subtree. If it completes a pair, store their parent too."""
+        """Store the root of a complete subtree of `width` leaves. If it completes a pair, store the parent too."""
         level = self._complete.setdefault(width, [])
         level.append(root)
         if len(level) % 2 == 0:
             self._add_subtree(2 * width, _node_hash(*level[-2:]))
 
     def _descend(self, leaf: int, start: int, end: int) -> tuple[bytes, int, int]:
-        """Go one level down towards `leaf`. Return the sibling's root, and the bounds of the child with the leaf."""
+        """Split the subtree over the leaves from `start` to before `end`, and step into the child that contains `leaf`.
+
+        Returns the root of the other child, and the start and end of the chosen one.
+        """
         middle = _middle(start, end)
         if leaf < middle:
             return self._subtree(middle, end), start, middle
         return self._subtree(start, middle), middle, end
 
     def _subtree(self, start: int, end: int) -> bytes:
-        """Return the root of the subtree over the leaves from `start` to before `end`."""
+        """Return the root of the subtree over the leaves from `start` to before `end`.
+
+        The root of a complete subtree of one block or more is stored. Any other subtree that is wider than a block
+        is split in two. One within a block is computed from its leaves.
+        """
         width = end - start
         if width in self._complete:
             return self._complete[width][start // width]
@@ -114,7 +136,10 @@ class MerkleTree:
 
 
 def is_included(hashed: bytes, leaf: int, path: Sequence[bytes], tree: tuple[int, bytes]) -> bool:
-    """Tell whether `path` proves that `hashed` is leaf number `leaf` of a tree (size, root)."""
+    """Tell whether the sibling hashes in `path` prove that `hashed` is the hash of leaf number `leaf` in `tree`.
+
+    `tree` is the number of leaves and the root.
+    """
     size, root = tree
     if not 0 <= leaf < size:
         return False
@@ -128,7 +153,10 @@ def is_included(hashed: bytes, leaf: int, path: Sequence[bytes], tree: tuple[int
 def is_consistent(
     earlier: tuple[int, bytes], later: tuple[int, bytes], path: Sequence[bytes]
 ) -> bool:
-    """Tell whether `path` proves that one tree (size, root) begins with all leaves of an earlier one."""
+    """Tell whether the hashes in `path` prove that the tree `later` begins with all leaves of the tree `earlier`.
+
+    Each tree is given as (number of leaves, root). A valid path reproduces both roots (RFC 9162 §2.1.4.2).
+    """
     earlier_size, earlier_root = earlier
     later_size, later_root = later
     if not path:  # only the same tree and the empty tree need no proof
@@ -140,6 +168,8 @@ def is_consistent(
     # The path starts at the largest complete subtree that ends with the earlier tree's last leaf.
     node = earlier_size - 1
     last = later_size - 1
+    # Go up while the node is a right child. `node` and `last` are the numbers, within the current level, of this
+    # node and of the later tree's last node.
     while node & 1:
         node >>= 1
         last >>= 1
@@ -147,10 +177,11 @@ def is_consistent(
 
 
 def _climb(start: bytes, node: int, last: int, path: Sequence[bytes]) -> tuple[bytes, bytes] | None:
-    """Hash from a node upwards. `node` is its number in its level, and `last` the highest number there.
+    """Compute two roots by combining the hash `start` with the sibling hashes in `path`, from the bottom up.
 
-    Returns the root of the tree that ends with this node, and that of the whole tree. Returns None if the
-    path has a wrong length.
+    `start` belongs to node number `node` of its level, and `last` is the number of the last node in that level. The
+    first result uses only left siblings, so it is the root of the tree that ends with this node. The second is the
+    root of the whole tree. Returns None if the path is too long or too short.
     """
     prefix_root = start
     whole_root = start

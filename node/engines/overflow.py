@@ -3,6 +3,8 @@
 The log has every batch, so an engine may lag behind without risk: its files hold an older state with that
 state's applied index. A node on a full disk accepts only deletes, so few batches gather. They are written in
 order when there is space again. A node that ends before that applies them again from its log.
+
+The batches that wait are the *backlog*. An engine *is behind* while its files lack any of them.
 """
 
 from __future__ import annotations
@@ -60,7 +62,11 @@ class Backlog[T]:
         self._retry_at = 0.0
 
     def add(self, batch: T, size: int) -> None:
-        """Write a batch, or keep it. Raises `EngineError` for any other cause than a full disk."""
+        """Queue a batch of `size` bytes, and try to write the queue, unless the disk was full less than `RETRY_S` ago.
+
+        One call writes at most about `CATCH_UP_BYTES` more than it has queued. Raises `EngineError` if a write
+        fails for another reason than a full disk, or if the queue exceeds `BACKLOG_BYTES_MAX`.
+        """
         self.batches.append((batch, size))
         self._bytes += size
         if time.monotonic() >= self._retry_at:
@@ -93,7 +99,7 @@ class OverflowEngine(Engine[bytes]):
     def __init__(
         self, directory: Path, inner: Engine[bytes] | None, create: Callable[[], Engine[bytes]]
     ) -> None:
-        """Without `inner` it is empty, and calls `create` for its first write."""
+        """Wrap `inner`. If it is None, the engine is empty and has no files, and its first write calls `create`."""
         self._inner = inner
         self._directory = directory
         self._create = create
@@ -110,13 +116,14 @@ class OverflowEngine(Engine[bytes]):
         return self._inner is None or bool(self._backlog.batches)
 
     def get(self, key: bytes) -> bytes | None:
-        """See `Engine.get`."""
+        """Return the value of a key, or None. A change that waits in the backlog overrides the stored value."""
         if (changed := self._newest.get(key)) is not None:
+            # `changed` is a tuple of one value, which is None if the key was deleted.
             return changed[0]
         return None if self._inner is None else self._inner.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See `Engine.scan`."""
+        """Yield the rows with start ≤ key < end, in order: the stored rows, merged with the backlog."""
         stored = iter(()) if self._inner is None else self._inner.scan(start, end)
         if not self._backlog.batches:
             return stored
@@ -126,31 +133,36 @@ class OverflowEngine(Engine[bytes]):
         return merge(unchanged, changed, key=itemgetter(0))
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
-        """See `Engine.batch`."""
+        """Write the changes to the inner engine. On a full disk, keep them in the backlog, where reads see them."""
         batch = byte_changes(changes)
         was_behind = self.is_behind
         self._backlog.add(batch, sum(len(key) + len(value or b"") for key, value in batch))
         if self.is_behind:
             self._newest.batch((key, (value,)) for key, value in batch)
         elif was_behind:
+            # The whole backlog has been written, so reads can rely on the inner engine alone.
             self._newest = MemoryEngine()
 
     def snapshot(self) -> Generator[Row[bytes]]:
-        """See `Engine.snapshot`."""
+        """Yield all rows: first the stored ones that the backlog does not change, then those that the backlog sets."""
+        # Each value in `_newest` is a tuple of one item: the new value, or None for a deleted key.
         changed = {key: value[0] for key, value, _ in self._newest.snapshot() if value}
         if self._inner is not None:
             yield from (row for row in self._inner.snapshot() if row[0] not in changed)
         yield from ((key, value, 0) for key, value in changed.items() if value is not None)
 
     def flush(self) -> None:
-        """Write as much of the backlog as fits, and sync."""
+        """Write as much of the backlog as fits on the disk. If none of it is left, sync the inner engine."""
         self._backlog.write()
         if self._inner is not None and not self.is_behind:
             self._newest = MemoryEngine()
             self._inner.flush()
 
     def rewrite(self) -> None:
-        """Replace the files by new ones with only the live rows. These are in memory meanwhile."""
+        """Free disk space by replacing the engine's files with new ones that hold only the live rows.
+
+        All rows are held in memory meanwhile.
+        """
         rows = [(key, value) for key, value, _ in self.snapshot()]
         stats = self.stats()
         with contextlib.suppress(EngineError):  # its files are removed anyway
@@ -159,24 +171,27 @@ class OverflowEngine(Engine[bytes]):
         self._inner = None
         self._backlog = Backlog(self._directory, self._write)
         self._newest = MemoryEngine()
+        # Without an inner engine, this write calls `create`, which deletes the old files and opens new ones.
         self.batch(rows)
 
     def stats(self) -> EngineStats:
-        """See `Engine.stats`."""
+        """Return the counters of the inner engine, plus those of the earlier ones that `rewrite` has replaced."""
         old = self._replaced
         new = EngineStats() if self._inner is None else self._inner.stats()
         return EngineStats(old.user_bytes + new.user_bytes, old.written_bytes + new.written_bytes)
 
     def close(self) -> None:
-        """See `Engine.close`."""
+        """Close the inner engine. Batches in the backlog are not written, because the Raft log still has them."""
         try:
             if self._inner is not None:
                 self._inner.close()
         except EngineError:
-            if not self.is_behind:  # otherwise RocksDB only repeats that its last write failed
+            # While the disk is full, RocksDB's `close` repeats the error of its last write. Ignore that.
+            if not self.is_behind:
                 raise
 
     def _write(self, batch: list[Change[bytes]]) -> None:
+        """Write one batch to the inner engine, and create that engine first if there is none."""
         if self._inner is None:
             self._inner = self._create()
         self._inner.batch(batch)

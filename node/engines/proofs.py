@@ -2,6 +2,8 @@
 
 A hash chain alone proves nothing against its owner, who can compute it again. A reader must keep a head, and
 later demand the proof that the ledger continues it.
+
+A *head* is the number of entries in the ledger and the root of their Merkle tree.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ class SignedHead(msgspec.Struct, frozen=True):
 
     @classmethod
     def sign(cls, size: int, root: bytes, secret: bytes) -> SignedHead:
-        """Sign with a secret of 32 bytes."""
+        """Return the head of a tree with this size and root, signed with the 32-byte Ed25519 `secret`."""
         from nacl.signing import SigningKey
 
         key = SigningKey(secret)
@@ -55,7 +57,11 @@ class Proof(msgspec.Struct, frozen=True):
     consistency: list[bytes]
 
     def flaw(self, earlier: SignedHead | None = None) -> str:
-        """Return what is wrong; an empty text if everything is proven."""
+        """Verify the proof. Return a text that describes the first failed check, or an empty text if all pass.
+
+        The head must have a valid signature, and the entry, if there is one, must be in the head's tree. If an
+        `earlier` head is given, the ledger must still begin with the entries of that head.
+        """
         from node.engines.merkle import is_consistent, is_included, leaf_hash
 
         if not self.head.is_signed():

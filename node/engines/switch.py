@@ -26,9 +26,10 @@ ENDED: Final = ".ended-"
 def clear_other_engines(
     config: NodeConfig, verify: Callable[[int], None], tell: Callable[[str], None]
 ) -> None:
-    """Make room for the engine of `config`. `verify` raises an error unless a group's snapshot is intact.
+    """Remove each group's engine files if they belong to another engine than `config.engine`. A ledger is renamed.
 
-    A crash at any point leaves files that the next start does not trust. Raises `NewerFormatError`, OSError.
+    First, `verify(group)` must confirm the group's snapshot, from which the new engine is built; it raises an error
+    if that is damaged. `tell` gets a message for each change. Raises `NewerFormatError`, OSError.
     """
     parent = config.data_dir / ENGINE_DIRECTORY
     if not parent.exists():
@@ -40,6 +41,7 @@ def clear_other_engines(
             continue
         has_known_format(path, FORMAT)  # raises for a newer format, whose files must stay
         verify(group)
+        # Remove the state file durably first. Without it, a start after a crash does not trust half-removed files.
         path.with_suffix(".state").unlink(missing_ok=True)
         OsFilesystem().sync_dir(str(parent))
         change = f"group {group}: the engine changes from {old} to {config.engine}"

@@ -20,13 +20,18 @@ from node.formats import require_known_format
 
 
 def engine_damage(name: str, node_dir: Path) -> list[str]:
-    """Return a sentence for each damaged engine, except those that the next start rebuilds anyway."""
+    """Check the files of the engine `name` for each group of a node. Return one message for each damaged group.
+
+    Files that the next start would rebuild anyway are skipped: untrusted ones, and those of another engine.
+    """
     found = []
     for state in sorted((node_dir / ENGINE_DIRECTORY).glob("*.state")):
         directory = state.with_suffix("")
         if is_trusted(directory) and engine_in(directory) in ("", name):
+            # The child runs this module, and so `_read_all`.
             command = [sys.executable, "-P", "-m", __name__, name, str(directory)]
             done = subprocess.run(command, capture_output=True, errors="replace", check=False)
+            # A negative code means that a signal killed the child. After an error, its last line is the message.
             if done.returncode < 0:
                 found.append(f"{directory}: its files crash the library of {name}")
             elif done.returncode:
@@ -38,10 +43,12 @@ def _read_all(name: str, directory: Path) -> None:
     """Read every record of an engine, and raise an error if it is damaged. This runs in the child."""
     require_known_format(directory, FORMAT)
     if name == "ledger":
+        # The constructor reads and verifies the whole ledger.
         CheckedLedger(directory)
         return
     with closing(engine_class(name)(directory, read_only=True)) as engine:
         if not engine.has_checksums:  # the others verify themselves when they open
+            # Run the generator to its end, only for its checks.
             deque(verified_crcs(engine, directory), 0)
 
 

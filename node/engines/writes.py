@@ -21,10 +21,16 @@ class EngineWrites:
         self._counted: dict[EngineDirectory, int] = {}
         """The bytes that each engine had written at the last check."""
         self._check_at = 0
-        self.check(0)  # or the writes before the first check would be free
+        # Record each engine's starting count. Otherwise the writes before the first regular check would not be
+        # charged.
+        self.check(0)
 
     def check(self, now: int) -> None:
-        """Charge the disk for the engines' new writes, once a second."""
+        """Add what the engines have written since the last check to the emulated disk's backlog of writes.
+
+        This acts at most once a second; `now` is in ns. While no disk is emulated, the counts are forgotten, so
+        that the writes of that time are never charged.
+        """
         if not self._disk.is_on:
             self._counted = {}
             return
@@ -33,6 +39,7 @@ class EngineWrites:
         self._check_at = now + SECOND
         for directory in self._engines:
             written = directory.engine.stats().written_bytes
+            # The first check of an engine only records its count.
             new_bytes = written - self._counted.get(directory, written)
             if new_bytes > 0:
                 # The page cache absorbs overwrites, so the disk gets at most the size of the files.

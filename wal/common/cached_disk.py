@@ -40,7 +40,7 @@ class Work:
 
     @classmethod
     def of(cls, size: int) -> Work:
-        """Return the work for adjacent bytes."""
+        """Return the work of transferring `size` adjacent bytes: one operation for each `OPERATION_BYTES` or part."""
         return cls(size, -(-size // OPERATION_BYTES))
 
     def __bool__(self) -> bool:
@@ -67,7 +67,10 @@ class CachedDisk:
         self._read: dict[Hashable, set[int]] = {}
 
     def change(self, now: int, disk: Disk) -> None:
-        """Change the limits, and empty the cache: a fast disk's backlog could occupy a slow one for hours."""
+        """Switch to the limits of `disk`, and forget all dirty pages and the backlog.
+
+        They are dropped because the backlog of a fast disk could occupy a slow one for hours.
+        """
         self._use_idle_time(now)
         self.disk = disk
         self._dirty = {}
@@ -77,8 +80,9 @@ class CachedDisk:
     def write(self, now: int, file: Hashable, offset: int, size: int) -> Work:
         """Mark the pages of a buffered write as dirty. Return the work that the writer must wait for.
 
-        That is none, unless the backlog is too long. Then the writer waits for what it has just moved
-        to the backlog, and for a share of the excess.
+        If there are too many dirty pages, those of all files move to the backlog. The writer waits only if the
+        backlog then exceeds `BACKLOG_NS_MAX`. It waits for the pages that this call has moved, plus a small share
+        of the excess, but never for more than the whole excess.
         """
         self._use_idle_time(now)
         pages = self._dirty.setdefault(file, set())
@@ -93,10 +97,15 @@ class CachedDisk:
                 self.write_back(now, dirty_file)
             moved_ns = dirty_ns
         excess_ns = sum(map(self._time_of, self._backlog.values())) - BACKLOG_NS_MAX
+        # Within the limit, `excess_ns` is not positive, so the result is empty.
         return self._take_backlog(min(excess_ns, moved_ns + excess_ns // _EXCESS_SHARE))
 
     def write_back(self, now: int, file: Hashable, unseen_bytes: int = 0) -> None:
-        """Add a file's dirty pages to the backlog, and bytes that were written without a call of `write`."""
+        """Move a file's dirty pages to the backlog, which the disk writes while it is idle.
+
+        `unseen_bytes` are added to the backlog too. They are bytes that were written without a call of `write`, as
+        a storage engine's library does.
+        """
         self._use_idle_time(now)
         work = self._clean(file)
         work.add(Work.of(unseen_bytes))
@@ -104,7 +113,10 @@ class CachedDisk:
             self._backlog.setdefault(file, Work()).add(work)
 
     def sync(self, now: int, file: Hashable | None) -> Work:
-        """Return all that is unwritten of a file, or with None of all files. `Disk.sync_ns` follows that work."""
+        """Remove a file's dirty pages and its backlog from the cache, and return them as the work of a sync.
+
+        If `file` is None, this covers all files. After that work, the caller must also wait for `Disk.sync_ns`.
+        """
         self._use_idle_time(now)
         work = Work()
         files = [*self._dirty, *self._backlog] if file is None else [file]
@@ -114,7 +126,7 @@ class CachedDisk:
         return work
 
     def read(self, file: Hashable, offset: int, size: int) -> Work:
-        """Return the work for the pages that were not read before."""
+        """Mark the pages of a read as cached. Return the work of fetching those that were not read before."""
         known = self._read.setdefault(file, set())
         new = set(_pages(offset, size)) - known
         known |= new
@@ -125,7 +137,10 @@ class CachedDisk:
         self._read.clear()
 
     def serve(self, now: int, work: Work) -> int:
-        """Do one turn of `work`, which shrinks. Return the end of the turn, which is `now` for the next one."""
+        """Book up to `TURN_NS` of `work` on the device, and subtract that part from `work`.
+
+        Returns the time at which this turn ends. The caller passes that time as `now` for the next turn.
+        """
         self._use_idle_time(now)
         part = self._take(work, TURN_NS)
         work.served_ns = self.device.occupy(now, part.size, self._time_of(part))
@@ -137,11 +152,14 @@ class CachedDisk:
         return self.device.use(now)
 
     def _use_idle_time(self, now: int) -> None:
-        """Spend the time in which the device was idle since the last call on the backlog."""
-        begin = max(self._idle_from, self.device.free_ns)
+        """Write as much of the backlog as fits into the time that the device was idle since the last call.
+
+        The model has no background thread, so its methods call this first to catch up with the clock.
+        """
+        idle_since = max(self._idle_from, self.device.free_ns)
         self._idle_from = max(self._idle_from, now)
-        if self._backlog and (work := self._take_backlog(now - begin)):
-            self.device.occupy(begin, work.size, self._time_of(work))
+        if self._backlog and (work := self._take_backlog(now - idle_since)):
+            self.device.occupy(idle_since, work.size, self._time_of(work))
 
     def _take_backlog(self, time_ns: int) -> Work:
         """Remove and return the oldest part of the backlog that the disk can write in `time_ns`."""
@@ -157,6 +175,7 @@ class CachedDisk:
 
     def _take(self, work: Work, time_ns: int) -> Work:
         """Remove and return the part of `work` that the disk can do in `time_ns`."""
+        # The fraction of `work` that fits into the time; 1 if all of it fits.
         share = time_ns / max(time_ns, self._time_of(work))
         part = Work(round(work.size * share), work.operations * share)
         work.size -= part.size

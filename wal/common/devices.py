@@ -43,7 +43,11 @@ class Disk:
         return bool(self.bytes_per_s or self.iops)
 
     def busy_ns(self, size: int, operations: float | None = None) -> int:
-        """Return for how long a request occupies the disk. The stricter of its two limits decides."""
+        """Return for how many ns a request of `size` bytes occupies the disk.
+
+        The limits on bytes and on operations per second each give a time, and the longer one counts. By default,
+        the request takes one operation for each `OPERATION_BYTES` or part.
+        """
         if operations is None:
             operations = -(-size // OPERATION_BYTES)
         bytes_ns = transfer_ns(size, self.bytes_per_s)
@@ -110,14 +114,17 @@ class Device:
         self._late_ns = 0
 
     def occupy(self, now: int, size: int, duration_ns: int) -> int:
-        """Queue a request of `size` bytes. Return when it is complete."""
+        """Queue a request of `size` bytes that takes `duration_ns`, after all earlier ones. Return when it ends."""
         self.free_ns = self.keep_busy(max(now, self.free_ns), duration_ns)
         self._bytes += size
         self._moving_ns += duration_ns
         return self.free_ns
 
     def keep_busy(self, begin_ns: int, duration_ns: int) -> int:
-        """Count a time as busy, without delaying other requests. Return its end."""
+        """Add an interval to the busy time, without delaying other requests. Return the end of the interval.
+
+        Only the part after the end of all earlier intervals is added, so that an overlap does not count twice.
+        """
         end_ns = begin_ns + duration_ns
         if end_ns > self._busy_until_ns:
             self._busy_ns += end_ns - max(begin_ns, self._busy_until_ns)
@@ -129,13 +136,17 @@ class Device:
         return self.occupy(now, size, transfer_ns(size, rate))
 
     def delivered(self, asked_ns: int, due_ns: int, now: int) -> None:
-        """Count how late the host has completed a request."""
+        """Record a completed request: how long the model made it wait, and how late the real machine delivered it.
+
+        The request was made at `asked_ns`, should have completed at `due_ns`, and really completed at `now`.
+        """
         self._waits += 1
         self._waited_ns += max(0, due_ns - asked_ns)
         self._late_ns += max(0, now - due_ns)
 
     def use(self, now: int) -> DeviceUse:
         """Return the counters. Time that is still queued does not count as busy yet."""
+        # Both totals grow when a request is queued, so subtract the part that lies in the future.
         moving_ns = self._moving_ns - max(0, self.free_ns - now)
         busy_ns = max(moving_ns, self._busy_ns - max(0, self._busy_until_ns - now))
         return DeviceUse(

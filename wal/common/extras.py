@@ -2,6 +2,9 @@
 
 This is in the lowest package because the log's compression is an extra too. Nodes import it, so it
 imports slow modules only when they are used.
+
+An *extra* is a named set of optional dependencies, such as `compression` or `engines`. A *checkout* is a
+clone of raftdeck's repository, and *the lock* is its file `requirements.lock`.
 """
 
 from __future__ import annotations
@@ -55,9 +58,11 @@ class Dependency(NamedTuple):
 def require(extra: str, module: str | None = None, *, install: bool = True) -> None:
     """Raise `ExtraError` unless the packages of `extra` are installed in supported versions.
 
-    In a checkout's own `.venv`, missing ones are first installed from the lock, with a line on stderr.
-    That can take a minute, so call this before children start. A full screen hides the line: see
-    `would_install`. `module` is the top-level module that the caller is about to import.
+    `module` is the top-level module that the caller is about to import. If it is given, it must be importable too.
+
+    In a checkout's own `.venv`, this first installs missing packages from the lock, unless `install` is False or
+    `NO_INSTALL` is set. That can take a minute, so call this before starting child processes. The installation is
+    announced on stderr, which a full-screen program hides; such a program can ask `would_install` first.
     """
     from importlib.util import find_spec
 
@@ -67,6 +72,7 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
         if install and not os.environ.get(NO_INSTALL):
             _install(extra, needed)
             versions = _versions(needed)
+        # Let `import` see packages that this process or another one has just installed.
         invalidate_caches()
     wrong = [
         f"{dependency.package} {version} is installed, but raftdeck needs {dependency.requirement}"
@@ -82,6 +88,7 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
             command = _setup_command(needed) if _can_install(needed) else ()
             raise ExtraError(f"{dependency.package} is missing; {install_hint(extra, command)}")
     if module is not None and find_spec(module) is None:
+        # The package may be left out on purpose, because it does not support this version of Python.
         for dependency, marker in _requirements():
             if dependency.package == module and (limit := _reached_limit(marker)):
                 raise ExtraError(
@@ -98,7 +105,11 @@ def would_install(extra: str) -> bool:
 
 
 def declared() -> Mapping[str, Sequence[Dependency]]:
-    """Return the dependencies of `CORE` and of each extra; none if raftdeck itself is not installed."""
+    """Return raftdeck's dependencies by the name of their extra. The key `CORE` has those that are always needed.
+
+    Dependencies that apply only to older versions of Python are left out. The result is empty if raftdeck itself is
+    not installed.
+    """
     found: dict[str, list[Dependency]] = {}
     for dependency, marker in _requirements():
         extra = re.search(r"extra *== *['\"](.+?)['\"]", marker)
@@ -108,7 +119,11 @@ def declared() -> Mapping[str, Sequence[Dependency]]:
 
 
 def _requirements() -> list[tuple[Dependency, str]]:
-    """Return each line of raftdeck's metadata with its environment marker."""
+    """Return each dependency in raftdeck's package metadata, together with its environment marker.
+
+    The marker is the condition after the semicolon, such as `extra == "engines"`. The list is empty if raftdeck
+    itself is not installed.
+    """
     from importlib.metadata import PackageNotFoundError, requires
 
     try:
@@ -123,7 +138,10 @@ def _requirements() -> list[tuple[Dependency, str]]:
 
 
 def _reached_limit(marker: str) -> str | None:
-    """Return the version in `python_version < "3.15"`, if this Python is too new for the marker."""
+    """Return the version limit of an environment marker if the running Python is too new for it; else None.
+
+    For the marker `python_version < "3.15"`, the result is "3.15" on Python 3.15 and later.
+    """
     limit = re.search(r"python_version *< *['\"](.+?)['\"]", marker)
     if limit is None:
         return None
@@ -161,7 +179,11 @@ def _release(version: str) -> list[int]:
 
 
 def _needed(extra: str, module: str | None) -> Sequence[Dependency]:
-    """Return the packages that a caller needs: all of an extra, or of a collection only that of `module`."""
+    """Return the dependencies that must be installed before the caller can import `module` from `extra`.
+
+    Usually these are all dependencies of the extra. The packages of the extras in `_COLLECTIONS` work
+    independently, so there only the package that provides `module` is needed.
+    """
     dependencies = declared().get(extra, ())
     if module is None or extra not in _COLLECTIONS:
         return dependencies
@@ -173,6 +195,7 @@ def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
     """Return the installed version of each package; None if it is missing, or still being installed."""
     from importlib.metadata import distributions
 
+    # `scripts/setup` lists the packages that it is still installing in this file.
     try:
         with open(os.path.join(sys.prefix, _PENDING), encoding="utf-8") as file:
             pending = file.read().split()
@@ -191,8 +214,12 @@ def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
 
 
 def _can_install(needed: Sequence[Dependency]) -> bool:
-    """Tell whether the checkout's scripts made this environment, and the lock has these packages."""
+    """Tell whether `scripts/setup` can install the `needed` packages into the running environment.
+
+    That requires that the environment is the checkout's own `.venv`, and that the lock pins every package.
+    """
     try:
+        # `scripts/setup` leaves this marker file in the environment that it creates.
         if not os.path.samefile(f"{sys.prefix}/{_STAMP}", f"{_CHECKOUT}/.venv/{_STAMP}"):
             return False
         with open(f"{_CHECKOUT}/requirements.lock", encoding="utf-8") as file:
@@ -227,19 +254,28 @@ def _install(extra: str, needed: Sequence[Dependency]) -> None:
 
 
 def _tool_command(extra: str) -> list[str]:
-    """Return the command for an environment that uv or `pipx run` owns; empty for any other."""
-    home = os.path.basename(os.path.dirname(sys.prefix))
+    """Return the command that installs or runs raftdeck with `extra`, if `uv tool`, uvx or `pipx run` started it.
+
+    These tools build their environments themselves, so adding a package with pip would not last. For any other
+    environment, the result is empty.
+    """
+    parent_name = os.path.basename(os.path.dirname(sys.prefix))
     if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
         return ["uv", "tool", "install", _requirement(extra)]
     if re.search(r"/(archive|environments)-v\d+(/[^/]+){1,2}$", sys.prefix):  # uv's cache
         return ["uvx", "--from", _requirement(extra), "raftdeck"]
-    if home != "venvs" and os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+    # `pipx install` keeps its environments in "venvs". One of pipx elsewhere belongs to `pipx run`.
+    if parent_name != "venvs" and os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
         return ["pipx", "run", "--spec", _requirement(extra), "raftdeck"]
     return []
 
 
 def _requirement(extra: str) -> str:
-    """Name raftdeck with this extra, those that it has already, and where it came from (PEP 610)."""
+    """Return a requirement that reinstalls raftdeck with `extra`, such as "raftdeck[a,b] @ git+URL".
+
+    It also names the extras that are already installed, so that the user keeps them. The URL is the source from
+    which raftdeck was installed, as recorded in `direct_url.json` (PEP 610).
+    """
     import json
     from importlib.metadata import distributions
 

@@ -70,7 +70,10 @@ class RecentTimes:
         self._slots = {self._slot: self._counts}
 
     def add(self, elapsed_ns: int, now_ns: int, count: int = 1) -> None:
-        """Add a duration `count` times."""
+        """Count the duration `elapsed_ns`, `count` times, in the histogram of the half second that contains `now_ns`.
+
+        Such a half second is a *slot*. When a new slot begins, the slots older than two seconds are dropped.
+        """
         dropped_bits = elapsed_ns.bit_length() - _BITS_KEPT
         if dropped_bits > 0:  # round down to a bucket of the histogram
             elapsed_ns = (elapsed_ns >> dropped_bits) << dropped_bits
@@ -85,7 +88,7 @@ class RecentTimes:
         self._slots = kept | {slot: self._counts}
 
     def quantiles(self, *fractions: float) -> list[int]:
-        """Return the quantiles (nearest rank) in ns; 0 without durations."""
+        """Return one duration in ns for each fraction (0 to 1), by nearest rank. All are 0 if nothing was added."""
         buckets: list[tuple[int, int]] = []
         for counts in self._slots.values():
             buckets += counts.copy().items()  # another thread may be adding to it
@@ -93,6 +96,7 @@ class RecentTimes:
             return [0] * len(fractions)
         buckets.sort()
         durations, bucket_counts = zip(*buckets, strict=True)
+        # For each bucket, the rank of its last value among all values. So the final item is the total count.
         last_ranks = list(accumulate(bucket_counts))
         ranks = [nearest_rank(last_ranks[-1], fraction) for fraction in fractions]
         return [durations[bisect_left(last_ranks, rank)] for rank in ranks]

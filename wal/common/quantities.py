@@ -96,12 +96,16 @@ def decimal_text(number: float) -> str:
 
 
 def read_quantity(text: str, unit: Unit) -> Fraction:
-    """Return the exact value of a text in `unit`. ValueError shows how to write it."""
+    """Parse a text such as "2s" or "10MB/s", and return its exact value in `unit`.
+
+    For an invalid text, this raises a ValueError with examples of valid ones.
+    """
     base = unit.removesuffix("/s")
     kind = _KINDS[base]
     rest = text.strip()
     if unit.endswith("/s"):
         rest = rest.removesuffix("/s")
+        # A rate without a unit, such as "1.000/s", may be meant as a thousand. Warn about that.
         if rest[-1:].isdigit():
             note_thousands(text)
     value = _value_of(rest, kind, base)
@@ -120,8 +124,10 @@ def _value_of(text: str, kind: _Kind, base: str) -> Fraction | None:
     if not parts or _PART.sub("", text):  # there is no number, or something besides the parts
         return None
     first_number, first_word = parts[0]
+    # A bare number is already in the unit `base`.
     if len(parts) == 1 and not first_word:
         return Fraction(first_number)
+    # Only a time may have several parts.
     if len(parts) > 1 and kind is not _TIME:
         return None
     total = Fraction(0)
@@ -130,18 +136,20 @@ def _value_of(text: str, kind: _Kind, base: str) -> Fraction | None:
         if not factor:
             return None
         total += Fraction(number) * factor
+    # `total` is in the kind's smallest unit. The base "count" has no factor, and needs no conversion.
     return total / (_factor(kind, base) or 1)
 
 
 def read_whole(text: str, unit: Unit) -> int:
-    """Return the value of a text in `unit`. A fraction is a ValueError: nothing is rounded."""
+    """Parse a text, and return its value in `unit` as an integer. Raise ValueError if it would need rounding."""
     value = read_quantity(text, unit)
     if value.denominator != 1:
         if unit.startswith("count"):
             raise ValueError(f"{text!r} is not an integer")
         unit_name = {"s": "seconds", "%": "percent"}.get(unit, unit)
         raise ValueError(f"{text!r} is not an integer number of {unit_name}")
-    if re.search(r"\.000", text):  # other digits with a unit are a fraction of it, as in 1.024kB
+    # Warn that "1.000" may be meant as a thousand. Other digits, as in "1.024kB", are taken as intended.
+    if re.search(r"\.000", text):
         note_thousands(text)
     return int(value)
 
@@ -166,7 +174,10 @@ def note_thousands(text: str) -> None:
 
 
 def refuse_thousands(text: str) -> None:
-    """Raise ValueError if a point may separate thousands. This is for a person who can type the number again."""
+    """Raise ValueError for a text such as "1.500", which can mean 1500 or 1.5. The error suggests both spellings.
+
+    Use this for interactive input, where the person can type the number again.
+    """
     if found := _THOUSANDS.fullmatch(text):
         whole, digits, unit = found.groups()
         # Suggest the same decimal number with more or fewer than three digits after the point.

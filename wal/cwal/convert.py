@@ -12,6 +12,9 @@ is foreign: its entries become entries of group 0, in batches of about 1 MiB, in
 configuration where it came from. Such a log becomes the file that it was, byte for byte.
 
 What was written is read back and compared by SHA-256 with what was meant, before it gets its name.
+
+CWal is the write-ahead log of another project; `wal.cwal.format` describes its file. "A log" here is a directory in
+raftdeck's own format. Its *identity* names the cluster and the node that own it.
 """
 
 from __future__ import annotations
@@ -80,9 +83,13 @@ class _Tally:
         self._digest = hashlib.sha256()
 
     def watch(self, items: Iterable[Sequence[Buffer]]) -> Iterator[Sequence[Buffer]]:
-        """Yield the entries unchanged, and count each. An entry is a sequence of pieces."""
+        """Yield the entries unchanged, and add each to the counts and the digest.
+
+        Each entry is given as a sequence of buffers, whose concatenation is its data.
+        """
         for pieces in items:
             size = sum(map(len, pieces))
+            # Hash the size too, so that the digest depends on where each entry ends.
             self._digest.update(size.to_bytes(8, "little"))
             for piece in pieces:
                 self._digest.update(piece)
@@ -99,7 +106,7 @@ class _Tally:
 
 
 def is_foreign(found: Recovered) -> bool:
-    """Tell whether a log was made from a foreign CWal file, and has nothing else."""
+    """Tell whether `from_cwal` made this log from a foreign CWal file, and no other group was added since."""
     group = found.groups.get(0)
     return (
         found.identity == FOREIGN_OWNER
@@ -119,7 +126,10 @@ _END: Final = record_of(RecordHeader(Kind.SEAL))
 def _as_records(
     fs: ReadFilesystem, directory: str, found: Recovered
 ) -> Iterator[tuple[Buffer, Buffer]]:
-    """Yield identity, live state and end. Each is a header and a body."""
+    """Yield a log in the shape "records": its identity, the records of all groups, and the end record.
+
+    Each item is the header and the body of one record, and becomes one entry of the CWal file.
+    """
     assert found.identity is not None
     identity = _identity_record(found.identity)
     yield identity.header, identity.body
@@ -129,7 +139,8 @@ def _as_records(
 
 
 def _as_entries(fs: ReadFilesystem, directory: str, log: GroupLog) -> Iterator[tuple[Buffer]]:
-    """Yield the data of one group's entries."""
+    """Yield one group in the shape "entries": the decompressed data of each entry, as a tuple of one buffer."""
+    # The group's number does not appear in the output, so 0 serves for any group.
     for record in records_of(fs, directory, {0: log}):
         header = RecordHeader.unpack(record.header)
         if header.kind is Kind.BATCH and record.body:  # without a body: lost in a repair
@@ -139,10 +150,13 @@ def _as_entries(fs: ReadFilesystem, directory: str, log: GroupLog) -> Iterator[t
 
 
 def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = None) -> Conversion:
-    """Write a log's live state to a new CWal file. `group`: only the entries of this group.
+    """Write the present content of the log in `directory` to the new CWal file `target`.
 
-    The log may be in use meanwhile. Raises CwalError if `target` exists, if there is nothing to convert,
-    or if reading back gives something else; CorruptLogError, OSError.
+    With `group`, only the data of that group's entries is written. The log may be in use meanwhile. The file gets
+    its name only after it was read back and verified.
+
+    Raises CwalError if `target` exists, if there is nothing to convert, or if the verification fails. Also raises
+    CorruptLogError and OSError.
     """
     directory, target = as_path("directory", directory), as_path("target", target)
     _check_free(fs, target)
@@ -154,6 +168,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
         known = ", ".join(map(str, sorted(found.groups))) or "none"
         raise CwalError(f"{directory}: no group {group} in this log; its groups are: {known}")
     snapshot = Snapshot(fs, directory)
+    # Only a log of `open_wal` has bounds. Leave out its trimmed records, which may still be in the files.
     if (bounds := bounds_of(found)) is not None and 0 in found.groups:
         found.groups = {0: live_group(snapshot, directory, found.groups[0].batches, *bounds)}
 
@@ -164,11 +179,13 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
 
     partial = _partial(fs, target)
     tally = _Tally()
+    # Sync only when the writer closes (`sync_every` is 0), and allow entries without data.
     writer = CwalWriter(fs, [partial], CwalOptions(0, empties="entries"))
     try:
         _write(writer, tally.watch(items()))
         writer.close()
     finally:
+        # This closes the file after an error. After `close`, it does nothing.
         writer.abort()
     _check_copy(fs, partial, tally)
     fs.rename(partial, target)
@@ -192,12 +209,15 @@ def _write(writer: CwalWriter, items: Iterable[Sequence[Buffer]]) -> None:
 
 
 def _check_copy(fs: Filesystem, path: str, meant: _Tally) -> None:
-    """Read a file back. CwalError unless it has the expected content."""
+    """Read back the CWal file that was just written. Raise CwalError if it is damaged, or its digest differs.
+
+    `meant` has counted and hashed the entries while they were written.
+    """
     stop = CwalStop()
-    back = _Tally()
-    for _ in back.watch((entry.data,) for entry in read_file(fs, path, stop)):
+    read_back = _Tally()
+    for _ in read_back.watch((entry.data,) for entry in read_file(fs, path, stop)):
         pass
-    if stop.reason or back.sha256 != meant.sha256:
+    if stop.reason or read_back.sha256 != meant.sha256:
         what = stop.reason or "the data differs from what was written"
         raise CwalError(
             f"{path}: verification failed at byte {stop.offset}: {what}; check the disk"
@@ -214,15 +234,16 @@ def from_cwal(
     *,
     salvage: bool = False,
 ) -> Conversion:
-    """Write the log that a CWal file, or its copies, contain into a new directory.
+    """Convert a CWal file to a log in the new directory `target`. `paths` names the file, or its mirrored copies.
 
-    A damaged or incomplete file is refused (CwalError). With `salvage`, everything before the damage is
-    used. Raises OSError.
+    A damaged or incomplete file raises CwalError. With `salvage`, the entries before the damage are converted
+    instead. Also raises OSError.
     """
     paths, target = as_paths(paths), as_path("target", target)
     _check_free(fs, target)
     stop = CwalStop()
     tally = _Tally()
+    # The first entry decides the shape: a file that raftdeck made begins with an identity record.
     with _Source(fs, paths) as source:
         first = next(source.entries(CwalStop()), None)
     identity = None if first is None else _identity_in(first.data)
@@ -241,7 +262,8 @@ def from_cwal(
             except ValueError as error:
                 raise CwalError(f"{paths[0]}: its records do not form a log: {error}") from None
         damaged = source.copies_damaged
-    # A salvaged file may lack its last records, which every log has. Then the digests must differ.
+    # Verify the new log against the file. That is impossible for salvaged records: the file may lack its
+    # end record, which reading the log always yields, so the digests would differ.
     if not (salvage and shape == "records"):
         _check_log(fs, partial, shape, tally)
     fs.rename(partial, target)
@@ -285,7 +307,7 @@ class _Source:
 
 
 def _check_whole(fs: ReadFilesystem, paths: Sequence[str]) -> None:
-    """Raise CwalError if a file is damaged, before anything is written."""
+    """Read the whole CWal file, and raise CwalError if it is damaged. This runs before a conversion writes anything."""
     stop = CwalStop()
     with _Source(fs, paths) as source:
         for _ in source.entries(stop):
@@ -295,6 +317,7 @@ def _check_whole(fs: ReadFilesystem, paths: Sequence[str]) -> None:
 
 
 def _damage_text(path: str, stop: CwalStop) -> str:
+    """Return the error message for a file whose reading ended at the damage that `stop` describes."""
     behind = "" if stop.resumes is None else f" (a valid entry follows at byte {stop.resumes})"
     return (
         f"{path}: {stop.reason} at byte {stop.offset}{behind}; nothing was converted. --salvage"
@@ -303,7 +326,10 @@ def _damage_text(path: str, stop: CwalStop) -> str:
 
 
 def _identity_in(data: Buffer) -> LogIdentity | None:
-    """Return the owner of the log if this is a file that raftdeck made; None for another first entry."""
+    """Return the log identity that the first entry of a CWal file holds; None if the file is foreign.
+
+    raftdeck stores the identity as a CHECKPOINT record.
+    """
     try:
         record = _record_in(data)
         if RecordHeader.unpack(record.header).kind is not Kind.CHECKPOINT:
@@ -314,17 +340,22 @@ def _identity_in(data: Buffer) -> LogIdentity | None:
 
 
 def _record_in(data: Buffer) -> Record:
-    """Decode an entry that is one of our records. FrameError if it is not."""
+    """Decode the data of a CWal entry as a log record: a header, then a body. Raise FrameError if it is not one."""
     view = memoryview(data)
     header = RecordHeader.unpack(view[:HEADER_BYTES])
     body = view[HEADER_BYTES:]
+    # Encoding the record again computes the body's CRC. So equal headers prove that the body is intact.
     if header.payload_len != len(body) or record_of(header, body).header != view[:HEADER_BYTES]:
         raise FrameError("this entry holds a malformed record")
     return Record(bytes(view[:HEADER_BYTES]), bytes(body))
 
 
 def _records(entries: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
-    """Yield the records between identity and end; CwalError if the end is missing."""
+    """Decode the entries of a file of the shape "records", and yield the records between its identity and its end.
+
+    The end is a SEAL record. Raises CwalError if an entry is not a record, or follows the end. A missing end is an
+    error too, unless `salvage` is set.
+    """
     next(entries, None)  # the identity
     for data in entries:
         try:
@@ -345,7 +376,11 @@ def _records(entries: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
 
 
 def _batches(entries: Iterator[Buffer]) -> Iterator[Record]:
-    """Yield a foreign file's entries as batches of group 0, after a note about their origin."""
+    """Yield the log records for a foreign file: a marker of its origin, then its entries in batches of group 0.
+
+    The marker is a hard state record with the configuration `FOREIGN`. A batch is limited by `BATCH_BYTES` and
+    `BATCH_ENTRIES_MAX`.
+    """
     group = 0
     term = 1
     yield hard_state_record(group, term, 0, FOREIGN)
@@ -366,17 +401,20 @@ def _batches(entries: Iterator[Buffer]) -> Iterator[Record]:
 
 
 def _check_log(fs: Filesystem, directory: str, shape: LogContent, meant: _Tally) -> None:
-    """Read a log back. CwalError unless it has the expected entries."""
+    """Read back the log that was just written, and raise CwalError unless it converts to the same CWal entries.
+
+    `meant` has hashed the entries of the source file, and `shape` is the shape of that file.
+    """
     found = recovered(fs, directory)
-    back = _Tally()
+    read_back = _Tally()
     items: Iterator[Any] = (
         _as_records(fs, directory, found)
         if shape == "records"
         else _as_entries(fs, directory, found.groups[0])
     )
-    for _ in back.watch(items):
+    for _ in read_back.watch(items):
         pass
-    if back.sha256 != meant.sha256:
+    if read_back.sha256 != meant.sha256:
         raise CwalError(
             f"{directory}: verification failed, because the log differs from the file: the file"
             " holds more than the state of a log, or the disk damaged the log"
@@ -392,7 +430,7 @@ def _check_free(fs: ReadFilesystem, target: str) -> None:
 
 
 def _partial(fs: ReadFilesystem, target: str) -> str:
-    """Return the temporary name of a target until it is complete."""
+    """Return the temporary name under which `target` is written. Raise LeftoverError if that name is in use."""
     partial = f"{target}.partial"
     if fs.exists(partial):
         raise LeftoverError(

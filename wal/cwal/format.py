@@ -86,7 +86,7 @@ BLANK: Final = "only zeros up to the end of the file"
 
 
 def encode_entry(data: Buffer) -> tuple[bytes, Buffer, bytes]:
-    """Return the three pieces of an entry as they are in the file. `bytes` are not copied."""
+    """Return the length field, the data and the CRC field of an entry. Data of type `bytes` is not copied."""
     data = data if type(data) is bytes else as_stable("data", data)
     return _LENGTH.pack(len(data)), data, _CRC.pack(zlib.crc32(data))
 
@@ -97,7 +97,7 @@ def entry_size(length: int) -> int:
 
 
 def entry_at(view: memoryview, offset: int) -> memoryview | str:
-    """Return the data of the entry at `offset` of a whole file, or what is wrong with it."""
+    """Check the entry at `offset` in `view`. Return its data if it is valid, or else a text that says what is wrong."""
     left = len(view) - offset
     if left < OVERHEAD_BYTES:
         return f"truncated: {left} bytes remain, but the shortest entry has {OVERHEAD_BYTES}"
@@ -116,17 +116,20 @@ def entry_at(view: memoryview, offset: int) -> memoryview | str:
 def read_entries(
     file: ReadFile, stop: CwalStop, *, start: int = 0, empties: Empties = "entries"
 ) -> Iterator[CwalEntry]:
-    """Yield the entries of a file from `start` to the first invalid one. `stop` says why it ended.
+    """Yield the entries of a file from the offset `start` on, up to the first invalid one.
 
-    `empties` says how an entry without data is understood. Zeros up to the end of the file are the end
-    in any case. Memory: a chunk of 4 MiB, or the largest entry. An entry's data keeps its chunk in
-    memory.
+    At the end, this fills in `stop` with where and why the reading ended. `empties` says whether an entry without
+    data is valid or counts as damage. In both cases, the reading ends where only zeros remain.
+
+    The file is read in chunks of 4 MiB, or of one entry if that is larger. The data of each entry is a view that
+    keeps its chunk in memory.
     """
     size = file.size()
     offset = start
     chunk = memoryview(b"")
     chunk_offset = 0
     while offset < size:
+        # Read a new chunk if the current one ends before even an empty entry would.
         if min(offset + OVERHEAD_BYTES, size) > chunk_offset + len(chunk):
             chunk = memoryview(file.pread(CHUNK_BYTES, offset))
             chunk_offset = offset
@@ -142,6 +145,7 @@ def read_entries(
                 _end(stop, offset, size, BLANK)
                 return
         found = entry_at(chunk, offset - chunk_offset)
+        # `found` is the entry's data or an error text, so it is false only for an empty entry.
         if not found and empties == "damage":
             found = "unexpected empty entry: the file has a hole, or a length is damaged"
         if isinstance(found, str):
@@ -174,16 +178,19 @@ def _is_blank(file: ReadFile, offset: int, size: int) -> bool:
 
 
 def _next_valid(file: ReadFile, offset: int, size: int) -> int | None:
-    """Return the offset of the entry after a damaged one, if the length still leads to one."""
-    head = file.pread(_LENGTH.size, offset)
-    if len(head) < _LENGTH.size:
+    """Return the offset of the entry after the damaged one at `offset`, if it is valid and not empty; else None.
+
+    This trusts the length field of the damaged entry, and does not search any further.
+    """
+    length_field = file.pread(_LENGTH.size, offset)
+    if len(length_field) < _LENGTH.size:
         return None
-    (damaged_length,) = _LENGTH.unpack(head)
-    following = offset + entry_size(damaged_length)
-    if following + OVERHEAD_BYTES > size:
+    (damaged_length,) = _LENGTH.unpack(length_field)
+    next_offset = offset + entry_size(damaged_length)
+    if next_offset + OVERHEAD_BYTES > size:
         return None
-    (length,) = _LENGTH.unpack(file.pread(_LENGTH.size, following))
-    if following + entry_size(length) > size or not length:
+    (length,) = _LENGTH.unpack(file.pread(_LENGTH.size, next_offset))
+    if next_offset + entry_size(length) > size or not length:
         return None
-    found = entry_at(memoryview(file.pread(entry_size(length), following)), 0)
-    return None if isinstance(found, str) else following
+    found = entry_at(memoryview(file.pread(entry_size(length), next_offset)), 0)
+    return None if isinstance(found, str) else next_offset

@@ -80,6 +80,8 @@ class MappedReader:
         """Unmap the file now, or when its last view is no longer used."""
         self._view.release()
         if self._map is not None:
+            # If the caller still holds an entry's view, closing fails. Python unmaps the file when that view is
+            # freed.
             with suppress(BufferError):
                 self._map.close()
 
@@ -113,9 +115,9 @@ class MirrorReader:
     """Copies of one log. After `entries` has ended, `damages` says what each copy lacked."""
 
     def __init__(self, fs: ReadFilesystem, paths: Sequence[str]) -> None:
-        """Read `paths`, in this order of preference. At least one must exist.
+        """Open the copies at `paths`, which are in order of preference.
 
-        Raises CwalError if none can be opened.
+        A copy that cannot be opened is noted in `damages`. Raises CwalError if none can be opened.
         """
         self.damages: list[CopyDamage] = []
         self.damaged = 0
@@ -146,10 +148,11 @@ class MirrorReader:
         self._close.close()
 
     def entries(self, stop: CwalStop) -> Iterator[CwalEntry]:
-        """Yield the entries in order, each from the first copy in which it is valid.
+        """Yield the entries in order. At each offset, take the longest valid entry that any copy has.
 
-        This ends where no copy has a valid entry: at the end of the longest copy if there is no damage.
-        `stop` then describes the copy that has most. A copy that ends earlier is damaged too.
+        Among equally long ones, the first copy wins. A copy that lacks the entry is noted in `damages`, and one
+        with other data in `differing`. The reading ends where no copy has a valid entry. `stop` then describes that
+        place in the longest file.
         """
         cursors = {path: _Cursor(file) for path, file in self._files.items()}
         offset = 0
@@ -169,7 +172,10 @@ class MirrorReader:
             raise AssertionError("an entry that a cursor did not see")
 
     def _compare(self, path: str, offset: int, found: Buffer | str, best: Buffer) -> None:
-        """Note how one copy differs from the `best` entry. `found` is its data, or what is wrong there."""
+        """Record whether the copy at `path` is damaged at `offset`, or holds other data than the chosen entry `best`.
+
+        `found` is the data that this copy has there, or a text that says why it has no valid entry.
+        """
         if isinstance(found, str):
             self._note(path, offset, found)
         elif len(found) < len(best) and best[: len(found)] == found:
@@ -179,13 +185,14 @@ class MirrorReader:
             self.differing.append(CopyDamage(path, offset, "the entry differs between the copies"))
 
     def _note(self, path: str, offset: int, reason: str) -> None:
+        """Count a damaged or missing entry of one copy. Keep its description too, up to `DAMAGES_MAX` of them."""
         self.damaged += 1
         if len(self.damages) < DAMAGES_MAX:
             self.damages.append(CopyDamage(path, offset, reason))
 
 
 class _Cursor:
-    """One copy. Its entries are read at offsets that all copies decide together."""
+    """Reads one copy for a `MirrorReader`, which chooses the offsets. So it can continue after a damaged entry."""
 
     def __init__(self, file: ReadFile) -> None:
         self._file = file
@@ -194,7 +201,10 @@ class _Cursor:
         self._next = 0
 
     def at(self, offset: int) -> Buffer | str:
-        """Return the data of the entry at `offset`, or what is wrong there."""
+        """Return the data of this copy's entry at `offset`, or a text that says why there is no valid entry.
+
+        Consecutive entries come from one running `read_entries`, so that the file is read in large chunks.
+        """
         if self._entries is None or self._next != offset:  # start again after damage in this copy
             self._stop = CwalStop()
             self._entries = read_entries(self._file, self._stop, start=offset, empties="damage")

@@ -51,7 +51,7 @@ class CwalOptions:
     """entries: also write entries without data, as a foreign file may have them."""
 
     def __post_init__(self) -> None:
-        """Refuse contradictory options."""
+        """Check the type and the range of each option, and store the two counts as plain integers."""
         for name in ("sync_every", "overwrite_every"):
             object.__setattr__(self, name, as_count(name, getattr(self, name)))
         if self.behind_damage not in ("refuse", "cut"):
@@ -162,7 +162,11 @@ class CwalWriter:
     # ---- inside ----------------------------------------------------------------------------
 
     def _room(self) -> int:
-        """Return how many entries may be written before the next sync or return to the start."""
+        """Return how many entries the next write may hold.
+
+        A write must end where a sync is due, and where overwrite mode returns to the start of the file. It never
+        holds more than `ENTRIES_PER_WRITE_MAX`.
+        """
         room = ENTRIES_PER_WRITE_MAX
         options = self._options
         if options.overwrite_every:
@@ -172,7 +176,10 @@ class CwalWriter:
         return room
 
     def _write(self, part: Sequence[Buffer]) -> None:
-        """Write a part that `_room` allows, with one write per copy, and sync if it is due."""
+        """Write entries to every copy with one call each. The caller has limited their number with `_room`.
+
+        Afterwards, return to the start of the file if `overwrite_every` is reached, and sync if `sync_every` is.
+        """
         pieces = [piece for data in part for piece in encode_entry(data)]
         offset = self.offset
         size = sum(map(len, pieces))
@@ -212,7 +219,12 @@ class CwalWriter:
         return "; ".join(f"{copy.path}: {copy.reason}" for copy in self.lost)
 
     def _clean_ends(self) -> None:
-        """Find the end, complete every copy from the others, and cut off what follows."""
+        """Prepare the files for appending: set `offset` after the last valid entry, and truncate every copy there.
+
+        An entry that is damaged or missing in one copy is restored from another. Before it changes anything, this
+        raises CwalError if the copies hold different logs, or if a valid entry follows the damage and the option
+        `behind_damage` is "refuse".
+        """
         stop = CwalStop()
         with MirrorReader(self._fs, list(self._files)) as mirror:
             for entry in mirror.entries(stop):
@@ -233,6 +245,7 @@ class CwalWriter:
             self._repair_copies()
         self.cut_bytes = stop.rest
         for file in self._files.values():
+            # After a repair, a copy needs the sync even if its size is right.
             if file.size() != self.offset or mirror.damaged:
                 file.truncate(self.offset)
                 file.sync()
@@ -241,7 +254,8 @@ class CwalWriter:
         """Write each entry into the copies in which it is damaged or missing."""
         with MirrorReader(self._fs, list(self._files)) as mirror:
             for entry in mirror.entries(CwalStop()):
-                for damage in mirror.damages:  # only those of this entry, because of `clear`
+                # The list is cleared after each entry, so it names only the copies that lack this one.
+                for damage in mirror.damages:
                     self._files[damage.path].pwritev(encode_entry(entry.data), entry.offset)
                 mirror.damages.clear()
 
@@ -275,9 +289,10 @@ class CwalHandle:
         return self._done.is_set()
 
     def wait(self, timeout_s: float | None = None) -> int:
-        """Wait until the entry is durable; return its offset.
+        """Wait until the entry is durable, and return its offset in the file.
 
-        Raises TimeoutError, and the writer's error.
+        Raises TimeoutError after `timeout_s`, or the error with which the write failed. While Python exits, the
+        writer's thread cannot run, so a pending entry raises ClosedLogError.
         """
         if not self.done and is_finalizing():
             raise ClosedLogError(_EXITING)
@@ -288,7 +303,7 @@ class CwalHandle:
         return self.offset
 
     def complete(self, offset: int, error: Exception | None = None) -> None:
-        """Complete it, and wake the waiting thread. Called on the writer's thread."""
+        """Store the entry's offset or the error of its write, and wake `wait`. The writer's thread calls this."""
         self.offset = offset
         self.error = error
         self._done.set()
@@ -308,6 +323,7 @@ class AsyncCwalWriter:
         self._closing = False
         self._failure: Exception | None = None
         self._thread = threading.Thread(target=self._run, name="cwal", daemon=True)
+        # While Python exits, no thread can start. `append` then refuses every entry.
         if not is_finalizing():
             self._thread.start()
             settle_at_exit(self)
@@ -336,6 +352,7 @@ class AsyncCwalWriter:
                 raise self._failure
             if self._closing:
                 raise ClosedLogError("the writer is closed")
+            # An empty queue accepts an entry of any size.
             if self._queued_bytes and self._queued_bytes + size > QUEUED_BYTES_MAX:
                 raise DiskFullError(f"{self._queued_bytes} bytes are already waiting for the disk")
             handle = CwalHandle()
@@ -346,15 +363,17 @@ class AsyncCwalWriter:
 
     def close(self) -> None:
         """Write and sync what is queued, then close. Errors are in the handles, not raised here."""
+        # While Python exits, the thread cannot run, so waiting for it is useless.
         if not is_finalizing():
             with self._changed:
                 self._closing = True
                 self._changed.notify()
             self._thread.join()
+        # The thread syncs after every write, so it is enough to close the files.
         self._writer.abort()
 
     def is_settled(self) -> bool:
-        """See `wal.shutdown.Writer`."""
+        """Tell whether the thread has nothing left to write. `wal.shutdown` waits for this when Python exits."""
         return not self._queued_bytes or self._failure is not None
 
     def _run(self) -> None:
@@ -381,20 +400,23 @@ class AsyncCwalWriter:
             self._writer.sync()
         except (WalError, OSError) as error:
             failure = error
-        failed: list[CwalHandle] = []
+        still_queued: list[CwalHandle] = []
         with self._changed:
             self._queued_bytes -= sum(entry_size(len(data)) for _, data in taken)
             if failure is not None and not isinstance(failure, DiskFullError):
                 self._failure = failure
-                failed = [handle for handle, _ in self._queue]
+                still_queued = [handle for handle, _ in self._queue]
                 self._queue.clear()
         for (handle, _), offset in zip(taken, offsets, strict=True):
             handle.complete(offset, failure)
-        for handle in failed:
+        for handle in still_queued:
             handle.complete(-1, failure)
 
     def _offsets(self, taken: Sequence[tuple[CwalHandle, Buffer]]) -> list[int]:
-        """Return the offsets at which the writer will store the entries."""
+        """Return the file offset that each of the entries in `taken` will get. Call this before writing them.
+
+        In overwrite mode, the offset returns to 0 after every `overwrite_every` entries.
+        """
         offsets = []
         offset = self._writer.offset
         entry_count = self._writer.entries

@@ -1,7 +1,8 @@
-"""Makes threads wait for the times of `wal.common.cached_disk`.
+"""Slows real file operations down to the speed of an emulated disk, whose model is `wal.common.cached_disk`.
 
-The caller notes the time, lets the host perform the operation, and then waits here for the rest of the emulated time.
-So the host's disk does not show in any figure unless it is the slower one, and then it counts as lateness.
+The caller notes the time (`asked_ns`), performs the operation on the real disk of the *host*, and then sleeps here
+for the rest of the emulated time. So the host's disk affects no measurement unless it is the slower one, and then
+the difference is counted as lateness. `Work` is the bytes and operations that the emulated disk has to transfer.
 """
 
 from __future__ import annotations
@@ -82,13 +83,17 @@ class EmulatedDisk:
         self._wait(asked_ns, self.unwritten(asked_ns, file))
 
     def write_back(self, file: Hashable, unseen_bytes: int = 0) -> None:
-        """See `CachedDisk.write_back`. This never waits."""
+        """Let the disk write a file's dirty pages in its idle time, without waiting. See `CachedDisk.write_back`."""
         if self.is_on:
             with self._lock:
                 self._model.write_back(self.clock(), file, unseen_bytes)
 
     def unwritten(self, asked_ns: int, file: Hashable | None) -> list[Work]:
-        """Begin the sync of a file, or with None of all files. Return the work that `sync` must wait for."""
+        """Begin the sync of a file, or of all files if `file` is None. Return the work that `sync` must wait for.
+
+        The result includes the work of other threads' unfinished syncs that cover the same file, because this sync
+        is complete only when their pages are written too.
+        """
         with self._lock:
             # Forget the syncs that had ended when this one was requested.
             self._syncing = {
@@ -99,6 +104,7 @@ class EmulatedDisk:
             self._syncing.setdefault(file, Work()).add(self._model.sync(asked_ns, file))
             if file is None:
                 return list(self._syncing.values())
+            # The key None stands for a sync of all files, which covers this file too.
             return [work for key, work in self._syncing.items() if key in (file, None)]
 
     def sync(self, asked_ns: int, works: list[Work], store: Store = None) -> None:
@@ -110,14 +116,14 @@ class EmulatedDisk:
         self.sync(asked_ns, [Work.of(PAGE_BYTES)], store)
 
     def read(self, asked_ns: int, file: Hashable, offset: int, size: int) -> None:
-        """Wait for a read."""
+        """Wait as long as a read takes. Pages that were read before, and all reads after `warm`, take no time."""
         if self.is_on and self.is_cold:
             with self._lock:
                 work = self._model.read(file, offset, size)
             self._wait(asked_ns, [work])
 
     def delay(self, delay_ns: int) -> None:
-        """Wait for a time that adds to the host's, and delays no other request."""
+        """Sleep for the whole of `delay_ns`, and count it as busy time of the disk. Other requests are not delayed."""
         asked_ns = self.clock()
         with self._lock:
             self._model.device.keep_busy(asked_ns, delay_ns)
@@ -128,7 +134,11 @@ class EmulatedDisk:
     def _wait(
         self, asked_ns: int, works: list[Work], latency_ns: int = 0, store: Store = None
     ) -> None:
-        """Sleep until the disk has done `works`, and for `latency_ns` more. Call `store` just before the end."""
+        """Sleep until the emulated disk has done `works`, and then for `latency_ns` more.
+
+        `store` is the host's real sync, if the caller has not run it yet. It is started as late as possible, so
+        that a power cut during the wait loses the data, as it would on a slow disk.
+        """
         due_ns = self._serve(asked_ns, works, latency_ns)
         if store is not None:
             self._sleep_until(due_ns - 2 * self._store_ns)  # twice its usual time, as a margin
@@ -142,9 +152,10 @@ class EmulatedDisk:
                 self._model.device.delivered(asked_ns, due_ns, self.clock())
 
     def _serve(self, asked_ns: int, works: list[Work], latency_ns: int) -> int:
-        """Book `works` on the disk, one short turn at a time. Return when the operation completes.
+        """Book `works` on the emulated disk, and return the time at which they and `latency_ns` will be over.
 
-        The thread sleeps between two turns, so that other threads get their turns on the disk.
+        The work is booked in short slices, called turns. The thread sleeps until one turn ends before it books the
+        next, so that other threads can use the disk in between. The caller sleeps through the last turn.
         """
         due_ns = asked_ns
         is_done = False

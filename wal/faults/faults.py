@@ -72,7 +72,7 @@ class DiskFault:
     """at: only the files whose path ends like this pattern."""
 
     def __post_init__(self) -> None:
-        """Refuse a fault that would never take effect, or would end the log's thread."""
+        """Check the fields now. A wrong one would disable the fault, or raise later in the log's writer thread."""
         if self.kind not in get_args(FaultKind):
             raise ValueError(f"kind: {self.kind!r} is not one of {get_args(FaultKind)}")
         if self.kind in ("slow", "stall", "fail") and self.on not in OPERATIONS:
@@ -85,7 +85,7 @@ class DiskFault:
             as_number("quota", self.quota)
 
     def __str__(self) -> str:
-        """Return one readable line."""
+        """Describe the fault in one line, such as "sync fails with EIO, once, for 5 s"."""
         match self.kind:
             case "slow":
                 what = f"every {self.on} takes {self.delay_ms} ms longer"
@@ -198,13 +198,14 @@ class FaultBoard:
             if len(self._active) >= FAULTS_MAX:
                 raise ValueError(f"{FAULTS_MAX} disk faults are already active; heal them first")
             until = self._clock() + fault.for_ms * MS
+            # Every fault gets a `Quota` of free bytes, but only the kind "full" uses it.
             free = as_number("quota", fault.quota) if fault.kind == "full" else 0
             quota = Quota(as_count("quota", max(0, free)), fault.writes)
             self._active.append(_FaultState(fault, until, quota))
             self._arm()
 
     def delay_syncs(self, delay_us: int) -> None:
-        """Set `sync_delay_us`. The delays of faults add to it."""
+        """Make every sync take `delay_us` longer from now on. The delays of faults come on top of that."""
         with self._changed:
             self.sync_delay_us = delay_us
             self._arm()
@@ -222,7 +223,10 @@ class FaultBoard:
             self._arm()
 
     def heal(self, number: int = 0) -> list[FaultReport]:
-        """End the fault with this number, or with 0 every fault; return the states of those that were active."""
+        """End the fault with this number, or every fault if `number` is 0, and wake the operations that it delays.
+
+        Returns a report for each fault that this call has ended.
+        """
         with self._changed:
             self._sweep()
             healed = [state for state in self._active if number in (0, state.fault.number)]
@@ -260,7 +264,11 @@ class FaultBoard:
     # ---- taking effect ---------------------------------------------------------------------
 
     def before(self, operation: DiskOperation, path: str) -> None:
-        """Apply the faults before an operation: it may wait, raise OSError, or end the process."""
+        """Apply the faults that act before an operation on `path`. This may wait, raise OSError, or kill the process.
+
+        First comes the fixed delay of a sync, then the faults at the named point, then the kinds "slow", "stall"
+        and "fail".
+        """
         if not self.has_faults:
             return
         if operation == "sync" and self.sync_delay_us:
@@ -289,13 +297,18 @@ class FaultBoard:
         return self.take(path, Demand.of_bytes(size, growth))
 
     def take(self, path: str, demand: Demand) -> int:
-        """Account for a change of data, and return how many bytes of its span can be stored."""
+        """Take disk space for a write or an allocation, and return how many of its bytes may be stored.
+
+        `demand.span` is the range of the file that the operation covers. A "full" fault limits the result to what
+        fits into its quota, and the stored part is charged to that quota. A "short" fault cuts a write at a random
+        block boundary. An allocation gets all its bytes or none.
+        """
         size = len(demand.span)
         stored = size
         with self._changed:  # held throughout, because other threads use the same space
-            fulls = self._fulls()
+            full_faults = self._fulls()
             self.freed(demand.freed)
-            for state in fulls:
+            for state in full_faults:
                 fitting = state.quota.fit(demand)
                 if fitting < stored and self._hit(state, "write", path):
                     stored = fitting
@@ -310,7 +323,7 @@ class FaultBoard:
                     stored = cut - cut % BLOCK
             if demand.is_allocation and stored < size:
                 return 0
-            for state in fulls:
+            for state in full_faults:
                 state.quota.charge(demand, stored)
         return stored
 
@@ -320,12 +333,12 @@ class FaultBoard:
         return None if tightest is None else (tightest.fault, tightest.quota.left)
 
     def refuses_files(self, path: str) -> bool:
-        """Tell whether a full disk has no space for another file."""
+        """Tell whether creating `path` must fail because a "full" fault has no space left. If so, count the hit."""
         fulls = [state for state in self._fulls() if not state.quota.left]
         return any(self._hit(state, "create", path) for state in fulls)
 
     def skips_sync(self, path: str) -> bool:
-        """Tell whether the disk only pretends to sync."""
+        """Tell whether a "lie" fault makes this sync report success without storing anything. If so, count the hit."""
         with self._changed:
             lies = [state for state in self._active if state.fault.kind == "lie"]
         skips = any(self._hit(state, "sync", path) for state in lies)
@@ -333,7 +346,7 @@ class FaultBoard:
         return skips
 
     def freed(self, size: int) -> None:
-        """Note that space was freed."""
+        """Give `size` bytes back to the quota of each active fault, because a file has shrunk or was removed."""
         with self._changed:
             for state in self._active:
                 state.quota.left += size
@@ -349,6 +362,7 @@ class FaultBoard:
         directory = path if operation == "dir-sync" else path.rpartition("/")[0]
         directory_name = directory.rpartition("/")[2]
         point = f"{directory_name}.{operation}.{moment}"
+        # A directory without points of its own uses those of the directory `usual_place`.
         if self.usual_place and point not in POINTS:
             point = f"{self.usual_place}.{operation}.{moment}"
         if self._observer is not None and point in POINTS:
@@ -362,6 +376,7 @@ class FaultBoard:
             if not self._hit(state, operation, path):
                 continue
             if state.fault.effect == "kill":
+                # By default this sends SIGKILL to the process, and does not return.
                 self._end(f"killed at {point} ({path})")
             if state.fault.effect == "stall":
                 self._wait(state, state.until_ns)
@@ -379,7 +394,11 @@ class FaultBoard:
             ]
 
     def _hit(self, state: _FaultState, operation: DiskOperation, path: str) -> bool:
-        """Decide whether a fault takes effect on this operation. If so, count the hit, and report the first."""
+        """Decide whether a fault takes effect on this operation, by a seeded draw against its `odds`.
+
+        If it does, record the hit, and end the fault once it has reached its limit of `times`. The first hit of
+        each fault is announced through the callback `tell`.
+        """
         fault = state.fault
         with self._changed:
             if state.is_over:
@@ -402,19 +421,19 @@ class FaultBoard:
         return True
 
     def _wait(self, state: _FaultState, until_ns: int) -> None:
-        """Wait until a time, until the fault is healed, or until `release` is called."""
+        """Block the calling operation until `until_ns`, until its fault is healed, or until `release` is called."""
         with self._changed:
-            releases = self._releases
+            releases_at_start = self._releases
             while not state.is_healed:
                 left_ns = until_ns - self._clock()
                 if left_ns <= 0:
                     return
                 self._changed.wait(left_ns / 1e9)
-                if self._releases != releases:
+                if self._releases != releases_at_start:
                     return
 
     def _sweep(self) -> None:
-        """Move ended faults to the list of ended ones. The lock is held."""
+        """Move the faults that have expired, were used up or were healed to `_ended`. The caller holds the lock."""
         if not self.armed:
             return
         now = self._clock()
@@ -426,12 +445,16 @@ class FaultBoard:
         self._arm()
 
     def _arm(self) -> None:
-        """Update the flags that operations read without the lock. The lock is held."""
+        """Recompute `has_faults` and `armed`, which operations read without the lock, and call `on_armed`.
+
+        The caller holds the lock.
+        """
         self.has_faults = bool(self._active or self.sync_delay_us or self._observer)
         self.armed = self.has_faults or self.emulated.is_on
         self.on_armed(self.armed)
 
     def _report(self, state: _FaultState) -> FaultReport:
+        """Return the public report of a fault: its hits, the time since the last one, and the time that it has left."""
         now = self._clock()
         ago_ms = -1 if state.last_hit_ns < 0 else (now - state.last_hit_ns) // MS
         left_ms = 0 if state.is_over else max(0, state.until_ns - now) // MS

@@ -4,6 +4,10 @@ Real nodes use it. Without a fault it only checks one flag per operation. If
 an fsync fails, Linux drops the data that it covered (fsyncgate): a later sync reports success but does not
 write it. In power-loss mode (`wal.faults.power_loss`) this is simulated. Otherwise the data stays in the
 kernel's cache, and the node may still read it after a restart.
+
+The board is `armed` while it has a fault, a sync delay, an observer or an emulated disk. Its methods `before` and
+`after` apply the faults around an operation: they may wait, raise OSError, or kill the process. The *host* is the
+real machine, whose disk does the actual work.
 """
 
 from __future__ import annotations
@@ -51,7 +55,10 @@ class FaultFile:
         self._board = board
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        """See `File.pwritev`."""
+        """Write the buffers at `offset`, with the faults of a write, and in `dsync` mode also those of a sync.
+
+        If a fault leaves space for only a part, that part is stored, and then ENOSPC is raised.
+        """
         if not self._board.armed:
             self._inner.pwritev(buffers, offset)
             return
@@ -74,7 +81,7 @@ class FaultFile:
         raise _no_space(path)
 
     def zero_fill(self, offset: int, length: int) -> None:
-        """See `File.zero_fill`. For faults, this is a write."""
+        """Write zeros, with the faults of a write. If only a part has space, store that part and raise ENOSPC."""
         if not self._board.armed:
             self._inner.zero_fill(offset, length)
             return
@@ -87,7 +94,7 @@ class FaultFile:
         self._board.after("write", self._path)
 
     def allocate(self, offset: int, length: int) -> None:
-        """See `File.allocate`. For faults, this is a write."""
+        """Reserve space for a range, with the faults of a write. Raise ENOSPC unless the whole range fits."""
         if not self._board.armed:
             self._inner.allocate(offset, length)
             return
@@ -99,7 +106,7 @@ class FaultFile:
         self._board.after("write", self._path)
 
     def datasync(self) -> None:
-        """See `File.datasync`."""
+        """Make the file's content durable, with the faults of a sync."""
         if self._board.armed:
             self._sync(self._inner.datasync)
             return
@@ -108,7 +115,7 @@ class FaultFile:
             self._board.after("sync", self._path)
 
     def sync(self) -> None:
-        """See `File.sync`."""
+        """Make the file's content and metadata durable, with the faults of a sync."""
         if self._board.armed:
             self._sync(self._inner.sync)
             return
@@ -117,7 +124,7 @@ class FaultFile:
             self._board.after("sync", self._path)
 
     def truncate(self, length: int) -> None:
-        """See `File.truncate`."""
+        """Set the file's length, with the faults of a truncation. An emulated full disk gets the freed bytes back."""
         if not self._board.armed:
             self._inner.truncate(length)
             return
@@ -140,7 +147,7 @@ class FaultFile:
             self._inner.drop_cache(offset, length)
 
     def start_writeback(self, offset: int, length: int) -> None:
-        """See `TunedFile.start_writeback`."""
+        """Start writing dirty pages without waiting, on the emulated disk and, if the inner file can, on the host's."""
         if self._board.armed:
             self._board.emulated.write_back(self._path)
         if isinstance(self._inner, TunedFile):
@@ -151,9 +158,10 @@ class FaultFile:
         self._inner.close()
 
     def _write(self, write: Callable[[], None], offset: int, size: int) -> None:
-        """Call the host's `write`, and wait as long as the emulated disk would take.
+        """Call `write`, which does the real write, and wait as long as the emulated disk would take.
 
-        With `dsync` the write is also a sync, so `_store` decides when to call it.
+        A buffered write usually does not wait. A direct write waits until its pages are written. With `dsync`, the
+        write is also a sync, so `_store` calls it and waits as for a sync.
         """
         emulated = self._board.emulated
         asked_ns = emulated.clock()
@@ -166,7 +174,10 @@ class FaultFile:
             emulated.write_through(asked_ns, self._path)
 
     def _sync(self, sync: Callable[[], None]) -> None:
-        """Call the host's `sync`, with the faults and the time of the emulated disk."""
+        """Call `sync`, which does the real sync, with the faults and the duration of the emulated disk.
+
+        A "lie" fault skips the sync, and the caller sees a success.
+        """
         self._before_sync()
         if self._board.skips_sync(self._path):
             return
@@ -174,10 +185,10 @@ class FaultFile:
         self._board.after("sync", self._path)
 
     def _store(self, asked_ns: int, store: Callable[[], None]) -> None:
-        """Call the host's sync (`store`) within the time of an emulated sync.
+        """Call `store`, which does the real sync, and wait until the emulated sync that began at `asked_ns` ends.
 
-        In power-loss mode it runs at the end, so that a power cut during the wait loses the data.
-        Otherwise it runs first, so that the emulated time hides as much of the host's time as possible.
+        In power-loss mode (a `WriteBackFile`), `store` runs at the end, so that a power cut during the wait loses
+        the data. Otherwise it runs first, so that its own duration overlaps with the emulated one.
         """
         emulated = self._board.emulated
         works = emulated.unwritten(asked_ns, self._path)
@@ -197,20 +208,20 @@ class FaultFile:
             raise
 
     def _room(self, offset: int, size: int) -> int:
-        """Take the space for a write. Return how many of its bytes the faults allow."""
+        """Charge a write to the free space that the faults leave. Return how many of its `size` bytes may be stored."""
         if not self._board.has_faults:
             return size
         return self._board.take(self._path, self._demand(offset, size))
 
     def _demand(self, offset: int, size: int) -> Demand:
-        """Return the space that a write needs: its part beyond the end of the file.
+        """Describe the disk space that a write needs. Only its part beyond the end of the file needs new space.
 
-        A `File` does not show its holes, and a log makes none. So all space up to the end counts as allocated.
+        This assumes that the file is not sparse: a `File` cannot report its holes, and a log makes none.
         """
         length = self._inner.size()
         span = range(offset, offset + size)
-        holes = (range(max(offset, length), span.stop),)
-        return Demand(holes, span=span, growth=max(0, span.stop - length))
+        beyond_end = (range(max(offset, length), span.stop),)
+        return Demand(beyond_end, span=span, growth=max(0, span.stop - length))
 
 
 class _ColdFile:
@@ -257,7 +268,7 @@ class FaultFilesystem:
         return self.board.armed and self.board.emulated.disk.is_limited
 
     def open(self, path: str, *, create: bool = False) -> File:
-        """See `Filesystem.open`."""
+        """Open a file for writing, wrapped so that faults apply to it. Its creation can fail by a fault too."""
         if create and self.board.armed:
             self.board.before("create", path)
             if self.board.refuses_files(path):
@@ -273,7 +284,7 @@ class FaultFilesystem:
         return FaultFile(self._inner.open_tuned(path, mode), path, self.board, mode)
 
     def open_read(self, path: str) -> ReadFile:
-        """See `Filesystem.open_read`. Files that are only read have no faults."""
+        """Open a file for reading. No fault affects reads, but they take emulated time until the node has started."""
         file = self._inner.open_read(path)
         emulated = self.board.emulated
         return _ColdFile(file, path, emulated) if emulated.is_on and emulated.is_cold else file
@@ -291,18 +302,18 @@ class FaultFilesystem:
         return self._inner.listdir(path)
 
     def rename(self, source: str, target: str) -> None:
-        """See `Filesystem.rename`."""
-        replaced = 0
+        """Rename a file, with the faults of a rename. An emulated full disk gets the space of a replaced file back."""
+        replaced_bytes = 0
         if self.board.armed:
             self.board.before("rename", target)
-            replaced = 0 if source == target else self._space_of(target)
+            replaced_bytes = 0 if source == target else self._space_of(target)
         self._inner.rename(source, target)
         if self.board.armed:
-            self.board.freed(replaced)
+            self.board.freed(replaced_bytes)
             self.board.after("rename", target)
 
     def unlink(self, path: str) -> None:
-        """See `Filesystem.unlink`."""
+        """Remove a file, with the faults of an unlink. An emulated full disk gets the file's space back."""
         if not self.board.armed:
             self._inner.unlink(path)
             return
@@ -317,7 +328,7 @@ class FaultFilesystem:
         self._inner.mkdirs(path)
 
     def sync_dir(self, path: str) -> None:
-        """See `Filesystem.sync_dir`."""
+        """Make a directory's names durable, with the faults of a directory sync and the time of the emulated disk."""
         if self.board.armed:
             self.board.before("dir-sync", path)
         if (emulated := self.board.emulated).is_on:
@@ -336,7 +347,11 @@ class FaultFilesystem:
         return self._inner.lock(path)
 
     def _space_of(self, path: str) -> int:
-        """Return the bytes that a full disk gets back when a file goes."""
+        """Return the bytes that removing `path` frees on an emulated full disk.
+
+        That is the file's size. It is 0 if the file cannot be read, or if no "full" fault is active.
+        """
+        # `tightest` returns None unless a "full" fault is active.
         if self.board.tightest():
             with suppress(OSError), closing(self._inner.open_read(path)) as file:
                 return file.size()
@@ -354,10 +369,10 @@ class Flip(msgspec.Struct, frozen=True):
 
 
 def flip_bit(fs: Filesystem, path: str, offset: int, bit: int) -> Flip:
-    """Flip one bit of a file durably. The same call again repairs it.
+    """Flip one bit of a file durably, and describe the change. The same call again repairs it.
 
-    `fs` must be the disk itself, below any cache, because durable data is flipped. ValueError beyond the
-    end.
+    `fs` must be the real disk and not a write-back cache above it, because the aim is to damage durable data.
+    Raises ValueError if `offset` is beyond the end of the file.
     """
     with closing(fs.open(path)) as file:
         found = file.pread(1, offset)

@@ -1,4 +1,8 @@
-"""The journal of one file in power-loss mode: changes that readers see, but that are not on the disk yet."""
+"""The journal of one file in power-loss mode: changes that readers see, but that are not on the disk yet.
+
+Power-loss mode (`wal.faults.power_loss`) keeps unsynced writes in memory, so that killing the process loses them.
+The file *below* is the real file on the disk. A new file has none until its directory is synced.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,10 @@ class EntryState(Enum):
 
 @dataclass(slots=True)
 class Entry:
-    """Bytes at an offset (None: zeros), or with `cut` a new length."""
+    """One change of a file: a write of `data` at `offset`, or of `length` zeros if `data` is None.
+
+    If `cut` is set, the change is a truncation, and `offset` is the new length.
+    """
 
     offset: int
     length: int
@@ -34,7 +41,10 @@ class Entry:
     state: EntryState = EntryState.DIRTY
 
     def show(self, view: bytearray, start: int) -> None:
-        """Apply this entry to bytes that were read from `start` on, so that they are what a reader sees."""
+        """Apply this change to `view`, a buffer that holds the file's bytes from the offset `start` on.
+
+        A write replaces the bytes that it overlaps. A truncation zeroes the bytes after the new length.
+        """
         end = start + len(view)
         if self.cut:
             if self.offset < end:
@@ -52,7 +62,7 @@ class Entry:
         view[low - start : high - start] = piece
 
     def write(self, file: File) -> None:
-        """Apply it to the file below."""
+        """Perform this change on the real file."""
         if self.cut:
             file.truncate(self.offset)
         elif self.data is None:
@@ -88,7 +98,7 @@ class Inode:
         """Whether a change of its name is not synced."""
 
     def read(self, length: int, offset: int) -> bytes:
-        """Return what a reader sees."""
+        """Return a range as a reader sees it: the real file's bytes, with all journal entries applied in order."""
         if not self.journal and self.below is not None:
             return self.below.pread(length, offset)
         length = min(length, self.size - offset)
@@ -102,12 +112,17 @@ class Inode:
         return bytes(view)
 
     def flush(self, state: EntryState = EntryState.DIRTY) -> None:
-        """Write entries of a given state to the file below, in order. Without a durable name, keep them."""
+        """Write the journal entries that are in `state` to the real file, in order. This does not sync the file.
+
+        If the real file does not exist yet, the entries become SAFE instead, and are written when it is created.
+        """
         for entry in self.journal:
             if entry.state is state:
                 if self.below is not None:
                     entry.write(self.below)
                 entry.state = EntryState.SAFE if self.below is None else EntryState.WRITTEN
+        # Drop the written entries, unless the journal has a LOST one. Reads apply a LOST entry over the real file,
+        # so newer entries must stay to be applied over it in turn.
         if not any(entry.state is EntryState.LOST for entry in self.journal):
             self.journal = [
                 entry for entry in self.journal if entry.state is not EntryState.WRITTEN
@@ -134,15 +149,16 @@ def tear_file(inode: Inode, draws: Stream) -> tuple[int, int]:
     touched = sectors_of(ranges)
     if below is None or not touched:
         return len(touched), 0
-    remains = surviving_content(touched, old_size, inode.size, draws)
-    remains = ended_early(remains, old_size, draws)
-    offsets = [sector * SECTOR_BYTES for sector in remains.sectors]
+    surviving = surviving_content(touched, old_size, inode.size, draws)
+    # A file that was growing may also end somewhere within its new part.
+    surviving = ended_early(surviving, old_size, draws)
+    offsets = [sector * SECTOR_BYTES for sector in surviving.sectors]
     # Read all sectors first, because the truncation changes what a read returns.
     contents = {offset: inode.read(SECTOR_BYTES, offset) for offset in offsets}
-    if remains.size != old_size:
-        below.truncate(remains.size)
+    if surviving.size != old_size:
+        below.truncate(surviving.size)
     for offset, content in contents.items():
-        within_file = content[: max(0, remains.size - offset)]
+        within_file = content[: max(0, surviving.size - offset)]
         if within_file:
             below.pwritev([within_file], offset)
     return len(touched), len(offsets)

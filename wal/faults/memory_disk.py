@@ -46,7 +46,7 @@ class Inode:
         self.dirty: list[tuple[int, int]] = []
 
     def write(self, offset: int, block: Buffer) -> None:
-        """Write. Between the end of the file and `offset`, zeros are added."""
+        """Write `block` to the visible content, and mark it as dirty. A gap before `offset` is filled with zeros."""
         size = len(self.content)
         if offset > size:
             self.content.extend(bytes(offset - size))
@@ -64,7 +64,10 @@ class Inode:
         self.dirty.append((min(length, size), max(length, size)))
 
     def sync(self) -> None:
-        """Make everything durable, except what a failed sync dropped earlier."""
+        """Make the dirty ranges and the file's length durable.
+
+        Data that a failed sync has dropped is not in `dirty`, so it stays visible without becoming durable.
+        """
         dirty = self.dirty
         self.dirty = []
         for start, end in dirty:
@@ -90,7 +93,10 @@ class Inode:
         return not any(start <= offset < end for start, end in self.dirty)
 
     def lose(self, draws: Stream | None) -> None:
-        """Return to the durable content, plus (with `draws`) a random part of the rest."""
+        """Apply a power cut: replace the visible content with the durable content.
+
+        With the random stream `draws`, a random part of the unsynced sectors becomes durable first.
+        """
         if draws is not None and self.dirty:
             sectors = sectors_of(self.dirty)
             remains = surviving_content(sectors, len(self.durable), len(self.content), draws)
@@ -101,7 +107,7 @@ class Inode:
         self.dirty.clear()
 
     def _store(self, start: int, end: int) -> None:
-        """Copy a range to the durable content, up to the end of the file."""
+        """Copy a range of the visible content to the durable content. Any part beyond the file's end is ignored."""
         end = min(end, len(self.content))
         if start < end:
             if start > len(self.durable):
@@ -126,7 +132,7 @@ class MemoryFile:
         disk.handles.add(self)
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        """See `File.pwritev`."""
+        """Write the buffers at `offset`. A direct file needs whole blocks, and a `dsync` file syncs the range."""
         block = b"".join(buffers)
         if self._mode.direct:
             assert offset % _BLOCK == len(block) % _BLOCK == 0, f"{offset}, {len(block)}: no blocks"
@@ -158,7 +164,7 @@ class MemoryFile:
         self._sync("sync")
 
     def drop_cache(self, offset: int, length: int) -> None:
-        """See `TunedFile.drop_cache`."""
+        """Check that the range has no unsynced data, which a log must never drop. The content stays as it is."""
         end = offset + length
         dirty = [(low, high) for low, high in self.inode.dirty if low < end and high > offset]
         assert not dirty, "what is dropped is durable"
@@ -181,12 +187,16 @@ class MemoryFile:
         self._disk.handles.discard(self)  # a killed process has lost its open files already
 
     def _write(self, operation: str, offset: int, block: bytes) -> None:
+        """Write a block between the disk's hooks `begin` and `end`, which are told `operation` and may raise."""
         self._begin(operation)
         self._disk.store(self, offset, block)
         self._disk.end(operation, self.path)
 
     def _sync(self, operation: str, start: int = 0, end: int | None = None) -> None:
-        """Make the file or a range durable. A failed sync marks all data as clean, as Linux does."""
+        """Make the file durable, or only the range from `start` to `end`. `operation` is the name for the disk's hooks.
+
+        If the hook `begin` fails the sync, all unsynced data is marked as clean and is never stored, as on Linux.
+        """
         try:
             self._begin(operation)
         except OSError:
@@ -256,13 +266,16 @@ class MemoryDisk:
     # ---- the end of a process or of the power ----------------------------------------------
 
     def kill(self) -> None:
-        """End the process: its open files and locks are gone, the cache survives."""
+        """Simulate a killed process: drop its open files, its locks and the hook `before`. Unsynced data stays."""
         self.handles.clear()
         self.locked.clear()
         self.before = _nothing
 
     def power_cut(self, draws: Stream | None) -> None:
-        """Lose what is not durable: everything, or (with `draws`) a random part."""
+        """Simulate a power cut: kill the process, and discard the file names and the content that are not durable.
+
+        With the random stream `draws`, a random part of them survives. With None, nothing of them does.
+        """
         self.kill()
         if draws is not None:
             for change in surviving_names(self.pending, draws):
@@ -273,7 +286,7 @@ class MemoryDisk:
             self.names[path].lose(draws)
 
     def at_rest(self) -> MemoryDisk:
-        """Return a copy of what a power cut would leave now."""
+        """Return a new disk with only the durable files and their durable content, as a power cut would leave them."""
         copy = MemoryDisk()
         for path, inode in self.durable_names.items():
             copy.put(path, bytes(inode.durable))
@@ -290,7 +303,7 @@ class MemoryDisk:
         """Called after each change."""
 
     def store(self, file: MemoryFile, offset: int, block: bytes) -> None:
-        """Write a block, or as much of it as the disk has space for."""
+        """Write a block to a file. If it exceeds the disk's `capacity`, write the part that fits and raise ENOSPC."""
         growth = offset + len(block) - len(file.inode.content)
         if self.capacity is not None and growth > 0:
             missing = self.used() + growth - self.capacity
@@ -309,7 +322,7 @@ class MemoryDisk:
             inode.sync_range(start, end)
 
     def flush_names(self, directory: str) -> None:
-        """Make the names of a directory durable."""
+        """Make the pending creations, renames and removals in one directory durable. Those of others stay pending."""
         pending = self.pending
         self.pending = []
         for change in pending:
@@ -319,7 +332,7 @@ class MemoryDisk:
                 self.pending.append(change)
 
     def find(self, path: str) -> Inode:
-        """Return a file as a reader sees it."""
+        """Return the file that a reader sees at `path`. Raises FileNotFoundError."""
         inode = self.names.get(path)
         if inode is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
@@ -328,7 +341,7 @@ class MemoryDisk:
     # ---- Filesystem ------------------------------------------------------------------------
 
     def open(self, path: str, *, create: bool = False) -> MemoryFile:
-        """See `Filesystem.open`."""
+        """Open a file. With `create`, make a new one, whose name becomes durable when its directory is synced."""
         if create:
             self.begin("create", path)
             if path in self.names:
@@ -342,7 +355,7 @@ class MemoryDisk:
         return MemoryFile(self, path, FileMode())
 
     def open_tuned(self, path: str, mode: FileMode) -> MemoryFile:
-        """See `TunableFilesystem.open_tuned`."""
+        """Open an existing file in a direct or `dsync` mode, which must be among the disk's capabilities (`can`)."""
         assert not mode.direct or "o_direct" in self.can
         assert not mode.dsync or "o_dsync" in self.can
         return MemoryFile(self, path, mode)
@@ -361,13 +374,13 @@ class MemoryDisk:
         return sorted(name[start:] for name in self.names if name.rpartition("/")[0] == path)
 
     def rename(self, source: str, target: str) -> None:
-        """See `Filesystem.rename`."""
+        """Rename a file. Readers see the change at once, and it becomes durable when the directory is synced."""
         self.begin("rename", target)
         self._record(Change(target, source, self.find(source)))
         self.end("rename", target)
 
     def unlink(self, path: str) -> None:
-        """See `Filesystem.unlink`."""
+        """Remove a file. Readers see the change at once, and it becomes durable when the directory is synced."""
         self.begin("unlink", path)
         self.find(path)  # raises FileNotFoundError
         self._record(Change(path, "", None))
@@ -378,7 +391,7 @@ class MemoryDisk:
         self.directories.add(path)
 
     def sync_dir(self, path: str) -> None:
-        """See `Filesystem.sync_dir`."""
+        """Make the pending creations, renames and removals in a directory durable."""
         self.begin("sync_dir", f"{path}/")
         self.flush_names(path)
         self.end("sync_dir", f"{path}/")
@@ -389,7 +402,7 @@ class MemoryDisk:
         return Space.of(max(0, capacity - self.used()), capacity)
 
     def lock(self, path: str) -> MemoryLock:
-        """See `Filesystem.lock`."""
+        """Take the lock named `path`, until a release or a kill. Raises LockedError if it is already held."""
         if path in self.locked:
             raise LockedError(f"{path}: in use by another process")
         self.locked.add(path)
@@ -434,7 +447,7 @@ class MemoryDisk:
 
 
 def _change(names: dict[str, Inode], change: Change) -> None:
-    """Apply a change to a table of names."""
+    """Apply a creation, a rename or a removal to `names`, which maps paths to files."""
     path, source, inode = change
     if source:
         names.pop(source, None)

@@ -46,9 +46,10 @@ def surviving_names[Change](changes: Sequence[Change], draws: Stream) -> Sequenc
 
 
 def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream) -> Remains:
-    """Draw which of a file's unsynced `sectors`, which are in order, reach the disk.
+    """Choose at random what a power cut leaves of a file: its length, and which unsynced sectors reach the disk.
 
-    The file had `old` bytes when it was last synced, and has `new` bytes now.
+    `sectors` has the numbers of the unsynced sectors, in ascending order. The file had `old` bytes when it was last
+    synced, and has `new` bytes now.
     """
     case = draws.below(8)
     if case == 0:  # nothing survives
@@ -64,7 +65,11 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
 
 
 def ended_early(remains: Remains, old: int, draws: Stream) -> Remains:
-    """In one of three draws, cut a file that has grown from `old` bytes at a sector boundary in its new part."""
+    """With a chance of one in three, shorten what a power cut leaves of a growing file, as ext4 may do.
+
+    The file had `old` bytes at its last sync. Its new end is a random sector boundary between `old` and
+    `remains.size`. If there is no such boundary, `remains` is returned unchanged.
+    """
     sector_count = -(-remains.size // SECTOR_BYTES)  # rounded up
     ends = range(old // SECTOR_BYTES + 1, sector_count)
     if not ends or draws.below(3):

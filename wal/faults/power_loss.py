@@ -97,20 +97,23 @@ class WriteBackFile:
         self._dsync = mode.dsync
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        """See `File.pwritev`."""
+        """Record a write in the file's journal. In `dsync` mode, sync the file at once."""
         data = b"".join(buffers)
         self._fs.add(self._inode, Entry(offset, len(data), data))
         if self._dsync:
             self.datasync()
 
     def zero_fill(self, offset: int, length: int) -> None:
-        """See `File.zero_fill`."""
+        """Record a write of zeros in the file's journal. In `dsync` mode, sync the file at once."""
         self._fs.add(self._inode, Entry(offset, length))
         if self._dsync:
             self.datasync()
 
     def allocate(self, offset: int, length: int) -> None:
-        """See `File.allocate`. This writes zeros, because a hole would reserve nothing on the real disk."""
+        """Extend the file so that it includes a range, by recording a write of zeros after its present end.
+
+        Only setting the length would leave a hole, which reserves no space on the real disk.
+        """
         size = self.size()
         if offset + length > size:
             self._fs.add(self._inode, Entry(size, offset + length - size))
@@ -172,7 +175,7 @@ class WriteBackFilesystem:
     # ---- Filesystem ------------------------------------------------------------------------
 
     def open(self, path: str, *, create: bool = False) -> WriteBackFile:
-        """See `Filesystem.open`."""
+        """Open a file. With `create`, make a new one, which exists only in memory until its directory is synced."""
         with self._lock:
             if create:
                 if self.exists(path):
@@ -202,7 +205,7 @@ class WriteBackFilesystem:
             return path in self._inodes or (path not in self._gone and self._below.exists(path))
 
     def listdir(self, path: str) -> list[str]:
-        """See `Filesystem.listdir`."""
+        """Return the names that a reader sees: those on the real disk, with the unsynced changes of names applied."""
         with self._lock:
             stored = self._below.listdir(path)
             names = {name for name in stored if f"{path}/{name}" not in self._gone}
@@ -210,22 +213,22 @@ class WriteBackFilesystem:
             return sorted(names)
 
     def rename(self, source: str, target: str) -> None:
-        """See `Filesystem.rename`. Both names are in one directory."""
+        """Rename a file within one directory. The real file keeps its old name until the directory is synced."""
         assert _directory(source) == _directory(target), "one directory, one journal"
         with self._lock:
             inode = self._find(source)
-            old = self._inodes.get(target)
+            replaced = self._inodes.get(target)
             del self._inodes[source]
             self._inodes[target] = inode
             inode.path = target
             inode.pending = True
             self._gone.add(source)
             self._note(_Step("rename", target, source))
-            if old is not None:
-                self._forget(old)
+            if replaced is not None:
+                self._forget(replaced)
 
     def unlink(self, path: str) -> None:
-        """See `Filesystem.unlink`."""
+        """Hide a file from readers. The real file is removed when the directory is synced."""
         with self._lock:
             inode = self._find(path)
             del self._inodes[path]
@@ -238,12 +241,14 @@ class WriteBackFilesystem:
         self._below.mkdirs(path)
 
     def sync_dir(self, path: str) -> None:
-        """See `Filesystem.sync_dir`."""
+        """Perform a directory's journaled creations, renames and removals on the real disk, and make them durable."""
         with self._lock:
             if self._steps.get(path):
                 self.on_moment("mid-sync")
-            made = self._name_below(path)
-        for inode, file in made:
+            created = self._name_below(path)
+        # Each new file has just received the content that was synced before it had a real name. Make that durable,
+        # and release the handle that `_name_below` took to keep the file open.
+        for inode, file in created:
             file.datasync()
             self.closed(inode)
         self._below.sync_dir(path)
@@ -259,13 +264,18 @@ class WriteBackFilesystem:
     # ---- for the files ---------------------------------------------------------------------
 
     def add(self, inode: Inode, entry: Entry) -> None:
-        """Record a change of a file."""
+        """Append a write or a truncation to a file's journal, and update the file's visible size.
+
+        After a write of data, `on_moment` may cut the power. If the journals then hold more than
+        `JOURNAL_BYTES_MAX`, they are written to the real disk early.
+        """
         if not entry.length and not entry.cut:
             return  # an empty write does not even extend the file
         with self._lock:
             inode.journal.append(entry)
             end = entry.offset + entry.length
             inode.size = entry.offset if entry.cut else max(inode.size, end)
+            # The weight is the bytes held in memory. Zeros and truncations have none.
             self._weight += entry.weight
             if entry.weight:
                 self.on_moment("mid-write")
@@ -273,8 +283,12 @@ class WriteBackFilesystem:
                 self._spill()
 
     def _spill(self) -> None:
-        """Empty journals that have grown too large: store the names, then the content without a sync."""
-        self._weight = self.unsynced.size  # some of it may have been removed with its file
+        """Free memory if the journals exceed `JOURNAL_BYTES_MAX`: write their data to the real files, without a sync.
+
+        A new file has no real file yet, so its directory is synced first.
+        """
+        # Count the bytes again, because the running total may include files that were removed since.
+        self._weight = self.unsynced.size
         if self._weight <= JOURNAL_BYTES_MAX:
             return
         for inode in list(self._inodes.values()):
@@ -284,7 +298,11 @@ class WriteBackFilesystem:
         self._weight = 0
 
     def flush(self, inode: Inode) -> None:
-        """Make a file's content durable. This waits for the disk without the lock."""
+        """Write a file's journal to the real file, and sync that file. The lock is not held during the sync.
+
+        If there is unsynced data, `on_moment` may cut the power first. A new file has no real file yet, so its data
+        stays in the journal until its directory is synced.
+        """
         with self._lock:
             if any(inode.dirty()):
                 self.on_moment("mid-sync")
@@ -295,7 +313,7 @@ class WriteBackFilesystem:
             below.datasync()
 
     def lose(self, inode: Inode) -> None:
-        """Mark unsynced data as clean, without writing it."""
+        """Drop a file's unsynced data, as Linux does after a failed fsync: readers see it, but it is never written."""
         with self._lock:
             for entry in inode.dirty():
                 entry.state = EntryState.LOST
@@ -306,7 +324,7 @@ class WriteBackFilesystem:
             return inode.read(length, offset)
 
     def closed(self, inode: Inode) -> None:
-        """Note that a handle was closed."""
+        """Count one open handle of a file less, and release the file if nothing else needs it."""
         with self._lock:
             inode.handles -= 1
             self._forget(inode)
@@ -363,12 +381,16 @@ class WriteBackFilesystem:
     # ---- names -----------------------------------------------------------------------------
 
     def _handle(self, path: str, mode: FileMode) -> WriteBackFile:
+        """Return a new open handle for the file at `path`, and count it, so that the file is kept until `closed`."""
         inode = self._find(path)
         inode.handles += 1
         return WriteBackFile(self, inode, mode)
 
     def _find(self, path: str) -> Inode:
-        """Return the inode that a reader sees at a path. Open the file below if it has none yet."""
+        """Return the inode of the file that a reader sees at `path`. Raises FileNotFoundError.
+
+        If the file is not tracked yet, this opens the real file and begins to track it.
+        """
         inode = self._inodes.get(path)
         if inode is None:
             if path in self._gone:
@@ -378,7 +400,11 @@ class WriteBackFilesystem:
         return inode
 
     def _forget(self, inode: Inode) -> None:
-        """Close a file below if it is not open, and has no unsynced data or name."""
+        """Stop tracking a file, and close its real file, unless it is still needed.
+
+        A file is needed while it has an open handle. One that readers can still find is also needed while it has
+        journal entries, or an unsynced change of its name.
+        """
         if inode.handles:
             return
         is_visible = self._inodes.get(inode.path) is inode  # else it was removed or replaced
@@ -395,24 +421,32 @@ class WriteBackFilesystem:
         self._steps.setdefault(_directory(step.path), []).append(step)
 
     def _name_below(self, directory: str) -> list[tuple[Inode, File]]:
-        """Perform the changes of a directory below. Return the new files, whose content must be synced."""
+        """Perform a directory's journaled creations, renames and removals on the real disk, in order.
+
+        Returns the inode and the real file of each file that was created. The caller must sync each of these files,
+        and then call `closed` for it.
+        """
         steps = self._steps.get(directory, [])
-        made: list[tuple[Inode, File]] = []
+        created: list[tuple[Inode, File]] = []
         while steps:
             self._replay(steps[0])  # if this fails, the step stays for the next sync
             inode = steps.pop(0).inode
             if inode is not None and inode.below is not None:
                 inode.handles += 1  # so that it stays open
-                made.append((inode, inode.below))
+                created.append((inode, inode.below))
+        # The real directory matches what readers see, so none of its names is hidden or pending any more.
         self._gone = {path for path in self._gone if _directory(path) != directory}
         for path, inode in list(self._inodes.items()):
             if _directory(path) == directory:
                 inode.pending = False
                 self._forget(inode)
-        return made
+        return created
 
     def _replay(self, step: _Step) -> None:
-        """Perform one change of names below. A new file also gets the content that was synced so far."""
+        """Perform one journaled creation, rename or removal on the real disk.
+
+        A new file also gets the content that was synced while it existed only in memory (the SAFE entries).
+        """
         below = self._below
         if step.kind == "unlink":
             below.unlink(step.path)

@@ -1,6 +1,9 @@
 """The free space of a full disk, for built-in nodes, watched programs and crash tests. Pure.
 
 The fault `full` counts bytes. A crash test counts whole blocks, as ext4 and tmpfs do.
+
+A `Demand` describes one write or allocation. Its *span* is the range of the file that it covers, and its *holes*
+are the ranges that have no disk space yet.
 """
 
 from __future__ import annotations
@@ -35,7 +38,10 @@ class Demand(NamedTuple):
         return sum(map(len, self.holes))
 
     def reach(self, free: int) -> int:
-        """Return the offset in the file at which the space ends, if less than `needed` is free."""
+        """Return the file offset at which `free` bytes of space run out, when the holes are filled in order.
+
+        Raises ValueError if `free` is enough for all holes.
+        """
         for hole in self.holes:
             if free < len(hole):
                 return hole.start + free
@@ -52,29 +58,37 @@ class Quota:
         self._writes = writes
 
     def fit(self, demand: Demand) -> int:
-        """Return how many bytes of a demand's span have space. A partial write ends at a block boundary."""
+        """Return how many bytes of a write fit into the free space, counted from its start. This takes no space.
+
+        A write that fits only in part is cut at a block boundary.
+        """
         cost = self._cost_of(demand)
         if cost.needed <= self.left:
             return len(demand.span)
-        end = cost.reach(self.left)
-        if end >= cost.span.stop:  # only the rest of the last block lacks space
+        space_ends_at = cost.reach(self.left)
+        if space_ends_at >= cost.span.stop:  # only the rest of the last block lacks space
             return len(demand.span)
-        block_start = end - end % BLOCK
+        block_start = space_ends_at - space_ends_at % BLOCK
         return max(0, block_start - cost.span.start)
 
     def charge(self, demand: Demand, stored: int) -> None:
-        """Take the space for the first `stored` bytes of a demand's span."""
+        """Reduce the free space by what a write has used, of which the first `stored` bytes were stored."""
         if not stored:
             return
         cost = self._cost_of(demand)
         if stored == len(demand.span):
             used = cost.needed
         else:
+            # A partial write uses only the holes before the offset at which it was cut.
             used = overlap(list(cost.holes), 0, cost.span.start + stored)
         self.left = max(0, self.left - used)
 
     def _cost_of(self, demand: Demand) -> Demand:
-        """Return a demand whose holes are all the parts that cost space."""
+        """Return the demand as this quota charges it.
+
+        Normally only the holes cost space, so the demand is unchanged. In the mode "all", as on a copy-on-write
+        file system, every written byte costs space, and an allocation costs as much as the file grows.
+        """
         if self._writes != "all":
             return demand
         size = len(demand.span)
@@ -92,7 +106,10 @@ def overlap(parts: list[range], start: int, end: int) -> int:
 
 
 def missing_blocks(written: list[range], span: range) -> Iterator[range]:
-    """Yield the blocks of a span that a file lacks. `written` has its blocks, in rising order."""
+    """Yield the byte ranges that need new disk blocks when `span` is written. The span is widened to whole blocks.
+
+    `written` has the byte ranges of the file that already have blocks, in ascending order.
+    """
     if not span:
         return
     start = span.start - span.start % BLOCK

@@ -2,6 +2,10 @@
 
 `records_of` returns the shortest list of records that describes the present state of a log. Written to an
 empty log, they make an equal one.
+
+A *record* is a header and a body; a *batch* is a record with consecutive entries of one Raft group. A *frame* is a
+record as stored in a segment file, after a prefix. A *position* is a segment number and an offset in one integer.
+Entries are *live* until they are truncated, or *released* by a compaction.
 """
 
 from __future__ import annotations
@@ -76,7 +80,10 @@ def records_of(
 
 
 def rest_of_batch(batch: Record, index: int) -> Record:
-    """Return an uncompressed batch without its entries before `index`."""
+    """Return a batch with only the entries from `index` on. A batch that must be cut has to be uncompressed.
+
+    If `index` is the batch's first index, or lies outside the batch, the batch is returned unchanged.
+    """
     _, group, count, term, base, _ = fields_of(batch.header)
     if not base < index < base + count:
         return batch
@@ -84,10 +91,11 @@ def rest_of_batch(batch: Record, index: int) -> Record:
 
 
 def _batch(fs: ReadFilesystem, directory: str, group: int, ref: BatchRef) -> Record:
-    """Return the record of the batch that `ref` describes.
+    """Read the batch that `ref` describes from the log. Raises CorruptLogError if it is damaged.
 
-    `wal.tools.plain` makes two special references: one without a position stands for lost records,
-    and one with a later base index for the untrimmed rest of a batch.
+    `wal.tools.plain` makes two special kinds of `ref`. One without a position stands for lost records, and gives a
+    batch without a body. One whose base index lies inside the stored batch gives only the entries from that index
+    on, because the earlier ones were trimmed.
     """
     if not ref.position:
         return record_of(RecordHeader(Kind.BATCH, group, ref.count, ref.term, ref.base_index))
@@ -104,9 +112,10 @@ def write_log(
     records: Iterable[Record],
     options: OpenOptions | None = None,
 ) -> int:
-    """Write records to a new log and stop it cleanly; return how many there were.
+    """Create a log in `directory`, append the records, and close it cleanly. Return the number of records.
 
-    Raises what `Log.open` and `Log.append` raise; OSError if the disk does not take everything.
+    The records are appended in parts, limited by `APPEND_BYTES` and `APPEND_RECORDS_MAX`. Raises ValueError if the
+    directory already holds a log, OSError if the disk is full, and the errors of `Log.open` and `Log.append`.
     """
     log, found = Log.open(fs, directory, identity, options or OpenOptions(make_driver=InlineDriver))
     count = 0
@@ -129,6 +138,7 @@ def write_log(
         if not log.seal_and_close():
             raise OSError(errno.ENOSPC, "the log could not be finished: no space", directory)
     finally:
+        # This releases the files after an error. A log that was closed cleanly is not affected.
         log.abort()
     return count
 
@@ -145,7 +155,10 @@ State = dict[int, tuple[int, int, bytes, int, int, tuple[tuple[int, int, int, in
 
 
 def state_of(found: Recovered) -> State:
-    """Return the live content of a log as a value that can be compared. Empty groups are left out."""
+    """Summarize a log as a value for comparison: each group's hard state, compaction point and list of batches.
+
+    The positions of the batches are left out, so a rewritten log equals its original. So are empty groups.
+    """
     state: State = {}
     for number, log in sorted(found.groups.items()):
         batches = tuple((ref.term, ref.base_index, ref.count, ref.size) for ref in log.batches)

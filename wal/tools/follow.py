@@ -2,6 +2,10 @@
 
 A frame that is only partly written fails its checks. So it is read again until it is complete. If the segment
 is released meanwhile, the reader continues at the oldest segment that is left.
+
+A *frame* is one stored record, and a `Sight` describes a frame or a damaged place. A segment is *released* when
+compaction has made it unnecessary. The log may then recycle its file for a later segment, so a file can hold stale
+frames of an earlier use.
 """
 
 from __future__ import annotations
@@ -20,9 +24,10 @@ from wal.tools.survey import Sight, Snapshot, walk
 def newest(
     fs: ReadFilesystem, directory: str, count: int, is_wanted: Callable[[Sight], bool] | None = None
 ) -> list[Sight]:
-    """Return the newest `count` wanted frames of a log, damaged places included, oldest first.
+    """Return the newest `count` frames or damaged places of a log that `is_wanted` accepts, oldest first.
 
-    They lack `Sight.frame`, which would keep the log in memory. Raises OtherFormatError, OSError.
+    `Sight.frame` is None in the results, because it would keep the frames' data in memory. Raises OtherFormatError,
+    OSError.
     """
     snapshot = fs if isinstance(fs, Snapshot) else Snapshot(fs, directory)
     numbers = segment_numbers(snapshot, directory)
@@ -63,6 +68,7 @@ class Follower:
             numbers = segment_numbers(self._fs, self._directory)
             if not numbers:
                 return
+            # Jump to the oldest segment if ours was released, or if this is the first call.
             if self._number < numbers[0]:
                 if self._number > 0:  # else the reading has not begun
                     self.gaps += 1
@@ -70,11 +76,13 @@ class Follower:
             yield from self._segment()
             if not self._begun(self._number + 1):
                 return
-            yield from self._segment()  # frames that arrived between the last check and the next segment
+            # The next segment exists, so this one is final. Read it once more, because the writer may have added
+            # frames after the read above.
+            yield from self._segment()
             self._enter(self._number + 1)
 
     def _enter(self, number: int) -> None:
-        """Continue at the start of a segment."""
+        """Move the reading position to the start of segment `number`, whose uid is not known yet."""
         self._number = number
         self._offset = 0
         self._uid = None
@@ -87,8 +95,10 @@ class Follower:
         except FileNotFoundError:
             return
         with closing(file):
+            # Before reading from the start, make sure that the file does not still hold an earlier segment.
             if not self._offset and not self._begun(self._number):
                 return
+            # The reading resumes at the last frame that was read, so `_seen` keeps it from being yielded twice.
             frames = read_frames(file, self._number, Stop(), start=self._offset, uid=self._uid)
             for frame in frames:
                 self._offset = offset_of_position(frame.position)
@@ -98,7 +108,11 @@ class Follower:
                     yield Sight.of(frame)
 
     def _begun(self, number: int) -> bool:
-        """Tell whether a segment's file begins with its own checkpoint, not with one of an earlier use."""
+        """Tell whether the log has begun to write segment `number`.
+
+        It has if the file exists, and its first frame is the checkpoint of that segment. A recycled file still
+        begins with the checkpoint of an older one.
+        """
         try:
             file = self._fs.open_read(f"{self._directory}/{segment_name(number)}")
         except FileNotFoundError:

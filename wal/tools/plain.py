@@ -8,6 +8,11 @@ readable frames and the bookmark say. Damage at or below the trimmed index loses
 Lost records leave a batch without a body, so that their indexes are not given out again. If frames behind the
 bookmark's position are unreadable and no later frame tells the last index, a repair skips as many indexes as
 those bytes could have held. Those frames may also have held a trim; the result then says so.
+
+Terms: `open_wal` is the API for a plain list of records without Raft. To *trim* is to discard all records up to an
+index. A *frame* is one stored unit of a segment file, such as a batch of records, and a `Sight` describes a frame
+or a damaged place. The *bookmark* is a small file with the log's owner, its last and trimmed index, and the
+position up to which it was durable.
 """
 
 from __future__ import annotations
@@ -42,7 +47,10 @@ def is_plain(fs: ReadFilesystem, directory: str) -> bool:
 
 
 def _names_default_owner(fs: ReadFilesystem, directory: str) -> bool:
-    """Tell whether any segment has the default owner of `open_wal`. It checks no CRC, so it works on damaged frames too."""
+    """Tell whether any segment has the cluster id that `open_wal` writes by default.
+
+    This compares the raw bytes and checks no CRC, so it works on damaged frames too.
+    """
     for number in segment_numbers(fs, directory):
         path = f"{directory}/{segment_name(number)}"
         with suppress(FileNotFoundError), closing(fs.open_read(path)) as file:  # released meanwhile
@@ -52,11 +60,12 @@ def _names_default_owner(fs: ReadFilesystem, directory: str) -> bool:
 
 
 def bounds_of(found: Recovered) -> tuple[int, int] | None:
-    """Return the trimmed and the last index of an intact log; None unless `open_wal` wrote it."""
+    """Return the trimmed index and the last index of an intact log of `open_wal`; None for any other log."""
     bookmark = found.bookmark
     if bookmark is None and found.identity != OWNER:
         return None
     group = found.groups.get(GROUP) or GroupLog()
+    # On a full disk, a trim may be stored only in the bookmark.
     trimmed = max(trimmed_index(group), bookmark.trimmed_index if bookmark else 0)
     return trimmed, max(trimmed, group.last_index)
 
@@ -64,10 +73,16 @@ def bounds_of(found: Recovered) -> tuple[int, int] | None:
 def live_group(
     fs: ReadFilesystem, directory: str, batches: Iterable[BatchRef], trimmed: int, last: int
 ) -> GroupLog:
-    """Return a group for `records_of` that starts exactly behind `trimmed`, and has no gap up to `last`."""
+    """Build a `GroupLog` that covers exactly the indexes from `trimmed + 1` to `last`, for `records_of` to write out.
+
+    It takes the untrimmed part of `batches`, which are in order. Indexes that no batch covers get placeholder
+    batches without a body, which mark them as lost.
+    """
     group = GroupLog(released_index=trimmed, released_term=TERM if trimmed else 0, last_index=last)
 
     def mark_lost(start: int, stop: int) -> None:
+        # A placeholder has size 0 and position 0. A batch counts its records in 32 bits, so a long gap needs
+        # several.
         for base in range(start, stop, _COUNT_MAX):
             group.place(BatchRef(TERM, base, min(stop - base, _COUNT_MAX), 0, 0))
 
@@ -120,7 +135,7 @@ class _Salvage:
         """Unreadable bytes behind the newest frame that tells the last index."""
 
     def run(self) -> Remains:
-        """Read the bookmark and all frames, and return what they say."""
+        """Read the bookmark and all frames. Return the owner, the intact batches, and the trimmed and last index."""
         found = self._found
         is_bookmark_damaged = False
         try:
@@ -131,7 +146,9 @@ class _Salvage:
         with suppress(CorruptLogError):  # a damaged seal proves nothing
             sealed_end = read_sealed(self._fs, self._directory) or 0
         end = self._take_frames()
-        self._take_gap(end, sealed_end - FRAME_BYTES_MIN)  # the last frame is a SEAL
+        # After a clean stop, the file SEALED says where the log ended. Any bytes missing before that are a gap,
+        # except for the final SEAL frame, which holds no records.
+        self._take_gap(end, sealed_end - FRAME_BYTES_MIN)
         if found.last is not None:
             # Skip every index that the unreadable end may hold, so that none is given out twice.
             hidden_records_max = self._unknown_bytes // _RECORD_BYTES_MIN
@@ -143,7 +160,10 @@ class _Salvage:
         return found
 
     def _take_frames(self) -> int:
-        """Take each frame that has a readable header, and the gaps between them. Return where the last one ends."""
+        """Process each frame that has a readable header. Return the position at which the last one ends.
+
+        Frames have consecutive sequence numbers, so a jump in them shows a gap of unreadable frames.
+        """
         first_segment = min(segment_numbers(self._fs, self._directory), default=1)
         end = position_at(first_segment, 0)
         expected_sequence = None
@@ -160,6 +180,7 @@ class _Salvage:
         return end
 
     def _take_bookmark(self, bookmark: Bookmark | None) -> None:
+        """Start from the owner and the indexes in the bookmark, if the log has one."""
         if bookmark is not None:
             self._found.owners.add(bookmark.owner)
             self._found.trimmed = bookmark.trimmed_index
@@ -167,14 +188,22 @@ class _Salvage:
             self._known_end = bookmark.end
 
     def _take_gap(self, start: int, stop: int) -> None:
-        """Note unreadable bytes. Those after the bookmark's position may have held records or a trim."""
+        """Account for the unreadable bytes between the positions `start` and `stop`.
+
+        Only the part after the bookmark's position matters. It may have held records or a trim that the bookmark
+        does not know.
+        """
         size = stop - max(start, self._known_end)
         if size > 0:
             self._unknown_bytes += size
             self._found.is_trim_in_doubt = True
 
     def _take_frame(self, sight: Sight, *, is_first: bool) -> None:
-        """Update the indexes and the batches from one frame. Its body may be damaged."""
+        """Update the trimmed index, the last index and the list of intact batches from one frame.
+
+        The frame's header is valid, but its body may be damaged. `is_first` marks the oldest readable frame. A trim
+        is stored as a RELEASE, or as the configuration in a HARD_STATE or a CHECKPOINT.
+        """
         found = self._found
         header = sight.header
         assert header is not None

@@ -20,6 +20,10 @@ A repair can break Raft's guarantee. Entries that are lost here may have been ac
 this node held them, and a node that votes without them may help to elect a leader that lacks them.
 So a repaired node of a cluster is safe only if the others hold what it lost. If a majority is healthy,
 leave the damaged node out. Repair is for clusters without such a majority.
+
+A *frame* is one stored record, and a *batch* is a record with consecutive entries from its *base index* on. To
+*release* entries is to compact them. A log of `open_wal` is a plain list of records without Raft, and there
+compaction is called a *trim*.
 """
 
 from __future__ import annotations
@@ -129,19 +133,19 @@ def repair(
     *,
     keep_later: bool = False,
 ) -> Repair:
-    """Repair a log that no process has open. The module text explains how.
+    """Rebuild a damaged log from its readable frames, and keep a copy of the original. Return what was lost.
 
-    An undamaged log, also with a torn tail, is left as it is. Raises LockedError, RepairError,
-    OtherFormatError, OSError. After any interruption, it can be run again. With `keep_later`, a log of
-    `open_wal` also keeps the readable records behind a lost one.
+    No process may have the log open. An undamaged log, also one with a torn last write, is left as it is. If an
+    earlier repair was interrupted, this finishes it. With `keep_later`, a log of `open_wal` also keeps the readable
+    records after a lost one. Raises LockedError, RepairError, OtherFormatError, OSError.
     """
     directory = as_path("directory", directory)
     lock = fs.lock(f"{directory}/{LOCK_NAME}")
     try:
         done = Repair()
-        noted = _noted(fs, directory)
-        if noted is not None:
-            done.copy = noted
+        earlier_copy = _noted(fs, directory)
+        if earlier_copy is not None:
+            done.copy = earlier_copy
             done.resumed = True
             done.damage = "an interrupted repair"
         else:
@@ -151,6 +155,7 @@ def repair(
                 done.damage = damage_text(error)
             else:
                 return done
+        # An interrupted repair may have removed segments from `directory`, so it resumes from its copy.
         source = done.copy or directory
         found = salvage(fs, source, done, keep_later=keep_later)
         if not done.copy:
@@ -181,7 +186,10 @@ class _Group:
     """Last index of the group, according to the newest frame that says so."""
 
     def take_checkpoint(self, checkpoint: GroupCheckpoint) -> None:
-        """Take the state at the start of a segment. Batches after its last index were truncated."""
+        """Adopt the group's state from the checkpoint with which a segment begins.
+
+        Batches beyond the checkpoint's last index are dropped, because the log must have truncated them.
+        """
         self.log.term = checkpoint.term
         self.log.vote = checkpoint.vote
         self.log.config = checkpoint.config
@@ -190,12 +198,17 @@ class _Group:
         self.truncate(self.last_known + 1)
 
     def take_batch(self, ref: BatchRef) -> None:
-        """Add a batch: a new one, a copy, or one that follows a lost truncation."""
+        """Add a batch that was read from the log, unless it is already compacted.
+
+        A batch may also begin at or below an index that was seen before. Then it is either a copy of an older
+        batch, or it replaces entries whose TRUNCATE record was lost in the damage.
+        """
         if ref.base_index <= self.log.released_index:
             return
         if ref.base_index <= self.newest:
             later = [base for base in self.batches if base >= ref.base_index]
-            # Terms never decrease along a log. So the later batches were truncated, in a lost frame.
+            # Terms never decrease along a log. If the known batch at or after this index has an older
+            # term, it must have been truncated.
             if later and self.batches[min(later)].term < ref.term:
                 self.truncate(ref.base_index)
         self.newest = max(self.newest, ref.base_index)
@@ -208,26 +221,29 @@ class _Group:
         self.last_known = min(self.last_known, index - 1)
 
     def release(self, index: int, term: int) -> None:
+        """Advance the compaction point to the entry with this index and term. It never moves back."""
         if index > self.log.released_index:
             self.log.released_index = index
             self.log.released_term = term
 
     def keep_contiguous(self) -> int:
-        """Keep the consecutive entries from the compaction point on; return where they end."""
-        following = self.log.released_index + 1
-        while (ref := self.batches.get(following)) is not None:
+        """Put the batches that follow the compaction point without a gap into `log`. Return the last index kept."""
+        next_index = self.log.released_index + 1
+        while (ref := self.batches.get(next_index)) is not None:
             self.log.place(ref)
-            following = ref.last_index + 1
-        self.log.last_index = following - 1
+            next_index = ref.last_index + 1
+        self.log.last_index = next_index - 1
         return self.log.last_index
 
 
 def salvage(
     fs: ReadFilesystem, directory: str, done: Repair, *, keep_later: bool = False
 ) -> Recovered:
-    """Return the state according to the readable frames of a damaged log. Adds its counts to `done`.
+    """Return the state that the readable frames of a damaged log describe. Add the losses and counts to `done`.
 
-    Raises RepairError if the owner of the log is unknown, OtherFormatError.
+    A log of `open_wal` and a node's Raft log have different rules, so this first decides which kind it is. Raises
+    RepairError if the log's owner is unknown, or if `keep_later` is set for a Raft log. Also raises
+    OtherFormatError.
     """
     if is_plain(fs, directory):
         return _salvage_plain(fs, directory, done, keep_later=keep_later)
@@ -244,10 +260,11 @@ def salvage(
 
 
 def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
-    """Tell whether the log's only group has an index as its configuration, as `open_wal` stores a trim.
+    """Guess from its content whether `open_wal` wrote and trimmed a log that `is_plain` does not recognize.
 
-    This finds the logs of release 0.3.0 that have an owner of their own, and no bookmark yet. A program could store
-    the same with `Log`, so the report names this reading.
+    Release 0.3.0 wrote no bookmark file, so its logs with a custom owner can be recognized only in this way. Such a
+    log has one group, a fixed term and no vote, and its configuration is the trimmed index. Another program could
+    store the same with `Log`, so the repair's report mentions the guess.
     """
     trial = Repair()
     try:
@@ -266,7 +283,11 @@ def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
 def _salvage_plain(
     fs: ReadFilesystem, directory: str, done: Repair, *, keep_later: bool
 ) -> Recovered:
-    """Return the state that a repair keeps of a log of `open_wal`. Add the losses and counts to `done`."""
+    """Return the state that a repair keeps of a log of `open_wal`. Add the losses and counts to `done`.
+
+    It keeps the untrimmed records up to the first lost one, or with `keep_later` all that are readable. Raises
+    RepairError unless the log has exactly one owner and a known last index.
+    """
     found = read_remains(fs, directory)
     if len(found.owners) != 1 or found.last is None:
         problem = (
@@ -296,11 +317,10 @@ def _salvage_plain(
 
 
 def _before_gap(live: list[BatchRef], found: Remains) -> list[BatchRef]:
-    """Return the batches before the first lost record."""
+    """Return the leading batches of `live` that follow the trimmed index without a missing record."""
     next_index = found.trimmed + 1
-    if (
-        live and found.is_trim_in_doubt
-    ):  # a lost trim may explain why the oldest records are missing
+    # If the damage may hide a later trim, records missing before the first batch do not count as a gap.
+    if live and found.is_trim_in_doubt:
         next_index = live[0].base_index
     for place, ref in enumerate(live):
         if ref.base_index > next_index:
@@ -366,6 +386,7 @@ def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recover
         elif header.kind is Kind.TRUNCATE:
             group.truncate(header.base_index)
         else:
+            # The only remaining kind is RELEASE, which compacts the log up to `base_index`.
             group.release(header.base_index, header.term)
             group.last_known = max(group.last_known, header.base_index)
     if identity is None:
@@ -384,13 +405,16 @@ def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recover
 
 
 def _names(fs: ReadFilesystem, directory: str) -> list[str]:
-    """Return the files of a log: its segments, and the notes of its end."""
+    """Return the names of the files that make up a log: its segments, and `SEALED` and `BOOKMARK` if they exist."""
     names = fs.listdir(directory)
     return [name for name in names if segment_number(name) or name in (SEALED_NAME, BOOKMARK_NAME)]
 
 
 def _require_unused(fs: ReadFilesystem, fresh: str) -> None:
-    """Refuse to write the repaired log where anything is stored but the leftovers of a finished repair."""
+    """Raise RepairError if the directory `fresh`, in which the repaired log will be built, has files worth keeping.
+
+    A lock file, a `SEALED` file and spare segments are allowed, because an earlier repair may leave them behind.
+    """
     names = fs.listdir(fresh) if fs.exists(fresh) else []
     if any(name not in (LOCK_NAME, SEALED_NAME) and not spare_number(name) for name in names):
         raise RepairError(
@@ -399,7 +423,10 @@ def _require_unused(fs: ReadFilesystem, fresh: str) -> None:
 
 
 def _copy_aside(fs: Filesystem, directory: str) -> str:
-    """Copy the log into a new directory beside it, durably; return its path."""
+    """Copy the log durably to `DIRECTORY.damaged-N`, and return that path.
+
+    N is the first number that is free, or whose copy was interrupted. Such a copy is emptied and made again.
+    """
     for number in range(1, COPIES_MAX):
         copy = f"{directory}.damaged-{number}"
         if not fs.exists(copy) or fs.exists(f"{copy}/{INCOMPLETE}"):
@@ -440,7 +467,11 @@ def _copy_file(fs: Filesystem, source_path: str, target_path: str) -> None:
 
 
 def _noted(fs: ReadFilesystem, directory: str) -> str | None:
-    """Return the path of the original's copy if a repair was interrupted here; else None."""
+    """Return the path of the damaged log's copy if an earlier repair was interrupted; else None.
+
+    While a repair runs, the file `SEALED` holds a note with the name of that copy, which lies beside `directory`.
+    Raises RepairError if the copy is missing.
+    """
     path = f"{directory}/{SEALED_NAME}"
     if not fs.exists(path):
         return None
@@ -449,8 +480,8 @@ def _noted(fs: ReadFilesystem, directory: str) -> str | None:
     if not content.startswith(NOTE):
         return None
     name = content[len(NOTE) :].decode("utf-8", "surrogateescape").rstrip("\n")
-    head, slash, _ = directory.rpartition("/")
-    copy = f"{head}{slash}{name}"
+    parent, slash, _ = directory.rpartition("/")
+    copy = f"{parent}{slash}{name}"
     if not fs.exists(copy):
         raise RepairError(f"{path}: refers to {copy}, which is missing; restore it")
     return copy
@@ -465,7 +496,10 @@ def _write_note(fs: Filesystem, directory: str, copy: str) -> None:
 def _rebuild(
     fs: Filesystem, directory: str, copy: str, found: Recovered, options: OpenOptions | None
 ) -> None:
-    """Write the repaired log, then put it in the place of the damaged one. See the module text."""
+    """Write the salvaged state `found` as a new log, verify it, and move its files into `directory`.
+
+    The batches are read from `copy`, the copy of the damaged log. These are steps 2 to 4 of the module's docstring.
+    """
     fresh = f"{directory}.repaired"
     if fs.exists(fresh):
         for name in fs.listdir(fresh):
@@ -478,6 +512,7 @@ def _rebuild(
             f"{fresh}: verification failed, because the log differs from what was written; check"
             " the disk"
         )
+    # A log of `open_wal` also needs a bookmark file, which must name the end of the new log.
     if found.bookmark is not None:
         with closing(BookmarkFile(fs, fresh)) as file:
             file.open(found.bookmark._replace(end=written.end))

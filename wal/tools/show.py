@@ -1,4 +1,8 @@
-"""Frames as lines and as documents, for `dump` and `tail`."""
+"""Formats the frames of a log for `raftdeck wal dump` and `tail`, as lines of text or as JSON documents.
+
+A *frame* is one stored record. A `Sight` describes a frame, or a damaged place, whose `header` may be None. A
+*plain* log is one that `open_wal` wrote: a list of records without Raft, whose oldest ones can be *trimmed* away.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def place_document(position: int) -> Document:
 
 
 def group_of(sight: Sight) -> int | None:
-    """Return the group of a frame; None for the log's own and for unreadable ones."""
+    """Return the Raft group of a frame; None if its header is unreadable, or if it concerns the log as a whole."""
     header = sight.header
     if header is None or header.kind in (Kind.CHECKPOINT, Kind.OPEN, Kind.SEAL):
         return None
@@ -49,7 +53,7 @@ def _codec(sight: Sight) -> str | None:
 
 
 def _document(sight: Sight) -> Document:
-    """Return one frame as a document."""
+    """Return the fields of a frame for JSON output. Those that damage has made unreadable are None."""
     header = sight.header
     document = place_document(sight.position) | {
         "sequence": sight.sequence,
@@ -63,12 +67,13 @@ def _document(sight: Sight) -> Document:
         "ok": sight.damage is None,
     }
     if sight.damage is not None:
+        # "proved" says whether the damaged data is known to have been durable, which rules out a torn write.
         document |= {"damage": str(sight.damage), "proved": sight.proved}
     return document
 
 
 def frame_cells(sight: Sight) -> tuple[str, ...]:
-    """Return position, kind, group, term, indexes, bytes, and the state of a frame."""
+    """Return a frame's cells for a table row: position, kind, group, term, indexes, size, and "ok" or the damage."""
     header = sight.header
     place = (
         f"{segment_name(number_of_position(sight.position))}:{offset_of_position(sight.position)}"
@@ -91,13 +96,14 @@ def frame_cells(sight: Sight) -> tuple[str, ...]:
 
 
 def _body(fs: ReadFilesystem, directory: str, sight: Sight) -> bytes | None:
-    """Return the part of a frame's stored body that is shown; None if it cannot be read."""
+    """Return up to `HEX_BYTES_MAX` bytes of a frame's stored body; None if it is damaged or cannot be read."""
     if sight.damage is not None:
         return None
     try:
         return bytes(record_at(fs, directory, sight.position).body[:HEX_BYTES_MAX])
     except FrameError, OtherFormatError, FileNotFoundError:
-        return None  # released meanwhile
+        # The running log has removed or recycled the segment since the frame was listed.
+        return None
 
 
 def hex_lines(body: bytes) -> Iterator[str]:
@@ -123,7 +129,7 @@ class Shower:
                 self._trimmed = bookmark.trimmed_index
 
     def document(self, sight: Sight) -> Document:
-        """Return a frame as a document."""
+        """Return a frame's fields for JSON output, with its meaning in a plain log, and with `as_hex` its body."""
         document = _document(sight)
         if self._is_plain:
             document["meaning"] = self._meaning(sight)
@@ -133,7 +139,7 @@ class Shower:
         return document
 
     def line(self, sight: Sight) -> str:
-        """Return a frame's line."""
+        """Return a frame as one row of the table. In a plain log, its meaning follows, such as "trimmed"."""
         line = "{:<24} {:<10} {:>5} {:>6} {:>19} {:>8}  {}".format(*frame_cells(sight))
         meaning = self._meaning(sight) if self._is_plain else None
         return f"{line}, {meaning}" if meaning else line
@@ -144,7 +150,10 @@ class Shower:
             yield from hex_lines(_body(self._fs, self._directory, sight) or b"")
 
     def _meaning(self, sight: Sight) -> str | None:
-        """Return what a frame means in a log of `open_wal`; None for live records and the log's own frames."""
+        """Return a short remark on a frame of a plain log: it stores a trim, or its records are trimmed or lost.
+
+        The result is None if there is nothing to remark, as for a batch whose records are all present.
+        """
         header = sight.header
         if header is None:
             return None

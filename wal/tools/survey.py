@@ -6,6 +6,11 @@ that a page refers to was written before it, so it is in the pages before, which
 frame never looks like a damaged one.
 
 `walk` lists all frames, also those after damage. `recovered` checks the log as opening it would.
+
+A *frame* is one stored record, and a *position* is a segment number and an offset in one integer. The log
+*releases* a segment after compaction, and may recycle its file. So a file can hold stale frames of an *earlier
+use*. Each use has its own *uid*, which is in the prefix of all its frames. The prefix also says up to which
+position the log was durable when the frame was written.
 """
 
 from __future__ import annotations
@@ -82,7 +87,7 @@ class _Newest:
         self._end = end
 
     def pread(self, length: int, offset: int) -> bytes:
-        """Read the part before the saved end from the file, and the rest from the saved pages."""
+        """Read a range of the segment: bytes before `_end.start` from the file, and later ones from the saved pages."""
         saved_from = self._end.start
         stop = min(offset + length, self._end.size)
         from_file = b""
@@ -93,7 +98,7 @@ class _Newest:
         return from_file + self._read_saved(max(offset, saved_from), stop)
 
     def _read_saved(self, start: int, stop: int) -> bytes:
-        """Return a range of the saved end. A page that was not saved is blank."""
+        """Return the bytes from offset `start` to `stop` out of the saved pages. A page that is missing holds zeros."""
         if stop <= start:
             return b""
         first_page_at = start - start % _PAGE_BYTES
@@ -118,7 +123,10 @@ class Snapshot:
     """
 
     def __init__(self, fs: ReadFilesystem, directory: str) -> None:
-        """Take the snapshot: the notes of the log's end, then the names, then the newest segment."""
+        """Save what a running log may change: `BOOKMARK` and `SEALED`, the file names, and the newest segment's end.
+
+        They are read in this order, so that the first two never refer to data that the snapshot lacks.
+        """
         self._fs = fs
         self._directory = directory
         self._contents: dict[str, bytes] = {}
@@ -136,7 +144,7 @@ class Snapshot:
                 self._ends[newest] = _read_end(file, numbers[-1])
 
     def open_read(self, path: str) -> ReadFile:
-        """See `ReadFilesystem.open_read`."""
+        """Open a file as it was at the snapshot. The parts that the constructor has saved come from memory."""
         if path in self._contents:
             return _Content(self._contents[path])
         file = self._fs.open_read(path)
@@ -153,7 +161,11 @@ class Snapshot:
 
 
 def _read_end(file: ReadFile, number: int) -> _End:
-    """Save the part of the newest segment that a writer may still change: the pages after its valid frames."""
+    """Save the part of the newest segment that a writer may still change: the pages after its valid frames.
+
+    `number` is the segment's number. If the file does not begin with that segment's valid checkpoint, all its pages
+    are saved. Pages of zeros are left out to save memory.
+    """
     stop = Stop()
     size = file.size()
     start = 0
@@ -161,11 +173,13 @@ def _read_end(file: ReadFile, number: int) -> _End:
     with suppress(FrameError, OtherFormatError):  # the reader of the snapshot reports them
         first = next(read_frames(file, number, stop), None)
         if first is not None and first.begins_segment(number):
+            # Find the end of the valid frames. Skip the durable part, which cannot change.
             durable = _durable_offset(file, number, first.uid)
             for _ in read_frames(file, number, stop, start=durable, uid=first.uid):
                 pass  # this only advances `stop`
             start = stop.offset - stop.offset % _PAGE_BYTES
-            if decode_checkpoint(first.body).recycled:  # leave out the data of the earlier use
+            # A recycled file is full of stale frames. Save only up to the last frame of the present use.
+            if decode_checkpoint(first.body).recycled:
                 frame_ends = (
                     offset + prefix.frame_len
                     for offset, prefix in scan_frames(file, stop.offset)
@@ -183,9 +197,10 @@ def _read_end(file: ReadFile, number: int) -> _End:
 
 
 def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
-    """Return how far a segment is durable according to one of its last frames. That part never changes.
+    """Return an offset up to which segment `number` is known to be durable, and so cannot change; 0 if unknown.
 
-    Every frame begins with the segment's uid, so this searches the file backwards for those bytes.
+    The offset comes from the last readable frame prefix in the file. Every frame begins with the segment's `uid`,
+    so this searches the file backwards for those bytes.
     """
     uid_bytes = uid.to_bytes(8, "little")
     for chunk_offset in reversed(range(0, file.size(), CHUNK_BYTES)):
@@ -195,6 +210,7 @@ def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
             with suppress(FrameError):  # an unfinished frame, or the same bytes in a value
                 prefix = decode_prefix(chunk[place : place + FRAME_BYTES_MIN])
                 durable = prefix.durable_pos - position_at(number, 0)
+                # The durable position may lie in an earlier segment, which makes `durable` negative.
                 return max(0, min(durable, chunk_offset + place))
             place = chunk.rfind(uid_bytes, 0, place)
     return 0
@@ -202,7 +218,10 @@ def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
 
 @dataclass(slots=True)
 class _Sample(GroupLog):
-    """Keeps only the batches without a body, and those that contain one of the sorted indexes `kept`."""
+    """A `GroupLog` that saves memory by forgetting most batches, for `recover_sparsely`.
+
+    It keeps only the batches without a body, and those that contain one of the sorted indexes in `kept`.
+    """
 
     kept: Sequence[int] = ()
     named: set[int] = field(default_factory=set)
@@ -216,6 +235,7 @@ class _Sample(GroupLog):
             GroupLog.place(self, ref)
 
     def _move(self, ref: BatchRef) -> None:
+        """Note the index of a batch that was copied. Check the copy only in the second pass, which keeps originals."""
         self.named.add(ref.base_index)
         if self.kept:
             GroupLog._move(self, ref)
@@ -230,9 +250,11 @@ class _Sample(GroupLog):
 
 
 def recover_sparsely(fs: ReadFilesystem, directory: str) -> Recovered:
-    """Make every check of `recover`, without memory for each batch. `GroupLog.batches` lacks most of them.
+    """Check a log as `recover` does, but with little memory. The result lacks most of `GroupLog.batches`.
 
-    If records refer to earlier batches, it reads the log again and keeps just those.
+    The first pass forgets the batches, and collects in `named` the indexes that truncations, releases and copies
+    refer to. If there are any, a second pass keeps the batches with these indexes, so that it can check those
+    records.
     """
     named: set[int] = set()
     try:
@@ -251,18 +273,19 @@ def recovered(
     directory: str,
     read: Callable[[ReadFilesystem, str], Recovered] = recover,
 ) -> Recovered:
-    """Check a log as a start does, even if it is being written meanwhile.
+    """Run the checks of recovery (`read`) on a snapshot of a log that may be in use, and return the log's state.
 
-    Apparent damage is checked again, because real damage stays. Raises what `recover` raises.
+    A running writer can cause a passing error, so this tries again with a new snapshot. The same error twice in a
+    row is real, and is raised. If the attempts run out, this raises OSError (EBUSY).
     """
-    last: CorruptLogError | FileNotFoundError | None = None
+    previous_error: CorruptLogError | FileNotFoundError | None = None
     for _ in range(_ATTEMPTS_MAX + len(segment_numbers(fs, directory))):
         try:
             return read(Snapshot(fs, directory), directory)
         except (CorruptLogError, FileNotFoundError) as error:
-            if last is not None and str(error) == str(last):
+            if previous_error is not None and str(error) == str(previous_error):
                 raise
-            last = error
+            previous_error = error
     raise OSError(errno.EBUSY, "the log changes faster than it can be read; stop its node first")
 
 
@@ -293,11 +316,12 @@ class Sight(NamedTuple):
 def walk(
     fs: ReadFilesystem, directory: str, start: int = 0, sealed_end: int = 0, *, seeks: bool = False
 ) -> Iterator[Sight]:
-    """List the frames of a log from position `start` on, with damaged places.
+    """Yield a `Sight` for each frame and each damaged place of a log, from the position `start` on.
 
-    After damage, the frames of the same use of the file continue. Frames of an earlier use of a recycled
-    file are not listed. With `seeks`, `start` must be the position of a valid frame, and the frames before it are
-    not read. Raises OtherFormatError, OSError.
+    After damage, the listing continues with the next readable frame. Stale frames in a recycled file are left out.
+    `sealed_end` is the position at which the log was stopped cleanly, or 0; it proves that damage before it is not
+    a torn write. With `seeks`, the frames before `start` are not even read, so `start` must be the position of a
+    valid frame. Raises OtherFormatError, OSError.
     """
     first_number = number_of_position(start)
     numbers = [number for number in segment_numbers(fs, directory) if number >= first_number]
@@ -319,16 +343,21 @@ def walk(
 def walk_segment(
     fs: ReadFilesystem, directory: str, start: int, sealed_end: int = 0
 ) -> Iterator[Sight]:
-    """`walk` from the beginning of a segment, or of a frame, to the end of that segment."""
+    """Like `walk`, but stop at the end of the segment that contains `start`.
+
+    `start` must be the position of a valid frame, or the beginning of a segment.
+    """
     end = position_at(number_of_position(start) + 1, 0)
     sights = walk(fs, directory, start, sealed_end, seeks=True)
     return takewhile(lambda sight: sight.position < end, sights)
 
 
 def _walk_file(file: ReadFile, number: int, durable_end: int, start: int) -> Iterator[Sight]:
-    """List the frames and the damaged places of one segment, from the offset `start` on.
+    """Yield the frames and the damaged places of segment `number`, from the offset `start` on.
 
-    Everything before the position `durable_end` is known to have been durable.
+    Each round reads valid frames until one fails, reports that place, and continues at the next frame. Damage is
+    `proved` if the data there had been durable: it lies before the position `durable_end`, or a later frame says
+    so.
     """
     uid = _own_uid(file, number)
     if uid is None:
@@ -343,6 +372,7 @@ def _walk_file(file: ReadFile, number: int, durable_end: int, start: int) -> Ite
             if prefix.segment_uid == uid:
                 later_offsets.append(later_offset)
                 proved_end = max(proved_end, prefix.durable_pos)
+        # `stop.ours` means that the invalid bytes at least begin like a frame of this segment.
         if stop.cause is None or not (later_offsets or stop.ours):
             return  # a clean end, or only the data of an earlier use of the file
         position = position_at(number, stop.offset)
@@ -356,10 +386,11 @@ def _walk_file(file: ReadFile, number: int, durable_end: int, start: int) -> Ite
 
 
 def _own_uid(file: ReadFile, number: int) -> int | None:
-    """Return the uid of the present use of the file; None if it has not begun.
+    """Return the uid of segment `number`; None if its file has no frame of that segment yet.
 
-    Without a checkpoint of its own, the frames tell it: those of this use were written when the previous
-    segment was durable, those of an earlier use long before.
+    Normally the first frame, a checkpoint, gives the uid. If that frame is damaged or stale, another frame can. A
+    frame of this segment has a durable position in this segment or the previous one, whereas a stale frame has a
+    much older one.
     """
     frame = next(read_frames(file, number, Stop()), None)
     if frame is not None and frame.begins_segment(number):
@@ -371,7 +402,10 @@ def _own_uid(file: ReadFile, number: int) -> int | None:
 
 
 def _header_at(file: ReadFile, offset: int) -> tuple[RecordHeader | None, int | None]:
-    """Return the valid parts of a damaged frame: header and sequence."""
+    """Return the record header and the sequence number of the damaged frame at `offset`.
+
+    They are readable if only the frame's body is damaged. Otherwise both results are None.
+    """
     head = file.pread(FRAME_BYTES_MIN, offset)
     try:
         prefix = decode_prefix(head)

@@ -62,7 +62,10 @@ def allocate(descriptor: int, offset: int, length: int) -> None:
 
 
 def punch_hole(descriptor: int, offset: int, length: int) -> None:
-    """Free whole blocks of zeros, and keep the file's length. Where that fails, they keep their space."""
+    """Free the disk blocks of a range that holds only zeros, and keep the file's length.
+
+    Errors are ignored: the range then reads the same, and only keeps its space.
+    """
     with contextlib.suppress(OSError):
         if sys.platform == "darwin":
             fcntl.fcntl(descriptor, _F_PUNCHHOLE, struct.pack("IIqq", 0, 0, offset, length))
@@ -93,6 +96,7 @@ def cached_bytes(path: str | os.PathLike[str]) -> int:
     pages = (ctypes.c_ubyte * page_count)()  # mincore sets the lowest bit for each cached page
     with (
         open(path, "rb") as file,
+        # ctypes gives the address only of a writable buffer, so the mapping is copy-on-write.
         mmap.mmap(file.fileno(), size, access=mmap.ACCESS_COPY) as mapped,
     ):
         address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))

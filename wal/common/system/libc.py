@@ -16,7 +16,10 @@ def find(name: str) -> Callable[..., int] | None:
 
 
 def call(name: str, *arguments: object) -> None:
-    """Call a function that returns 0 on success. Raises OSError, with ENOSYS if this system lacks it."""
+    """Call the C library's function `name`, which must return 0 on success.
+
+    Raises OSError with the function's errno if it fails, or with ENOSYS if this system lacks the function.
+    """
     function = find(name)
     if function is None:
         number = errno.ENOSYS

@@ -27,7 +27,8 @@ def sync(descriptor: int) -> None:
             fcntl.fcntl(descriptor, full_sync)
             return
         except OSError as error:
-            # Some network file systems have only fsync. After an I/O error, a second sync may lie.
+            # Fall back to fsync only if the file system lacks F_FULLFSYNC, as some network file systems do.
+            # After an I/O error, a second sync could report success although the data is lost.
             if error.errno not in _UNSUPPORTED:
                 raise
     os.fsync(descriptor)
