@@ -46,7 +46,11 @@ class ReadBarrier:
         self._turned.fire()
 
     async def confirm(self) -> None:
-        """Return when the node has read all that group 0 committed before this call."""
+        """Wait until this node's catalog and members include all that group 0 committed before this call.
+
+        First get a read index from Raft, retrying until a leader grants one. Then wait until the node has read the
+        catalog and the members at that index or later.
+        """
         loop = self._loop
         while True:
             await loop.until(lambda: self._root.core.leader, self._turned)

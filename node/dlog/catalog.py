@@ -1,4 +1,9 @@
-"""The logs of a cluster and their partitions: one JSON value in group 0. Clients change it by compare-and-set."""
+"""The logs of a cluster and their partitions: one JSON value in group 0. Clients change it by compare-and-set.
+
+A *sequencer* is the node that gives a partition's records their offsets, and an *epoch* is its period in that role.
+The *node set* is the nodes that store an epoch's records. Each batch goes to N of them, and is acknowledged once W
+have stored it. A new sequencer *seals* the old epoch: it makes enough nodes refuse the old sequencer's writes.
+"""
 
 from __future__ import annotations
 
@@ -107,9 +112,11 @@ class LogSpec(_Topic, frozen=True):
         *,
         regions: Regions = NO_REGIONS,
     ) -> Placement:
-        """Choose the node set of a new epoch. It has a node that is not `up` only if N copies need it.
+        """Choose the nodes that store the records of a partition's new epoch.
 
-        A dead node would use up one of the failures that the next seal tolerates.
+        With the copyset rule "partition", choose N nodes, and prefer the assigned nodes and then the sequencer.
+        With the other rules, choose every candidate that is `up`. A dead node is included only if fewer than N are
+        up, because it would use up one of the failures that the next seal tolerates.
         """
         replication = self.replication
         nodes = self.candidates(members, sequencer)
@@ -124,6 +131,7 @@ class LogSpec(_Topic, frozen=True):
         else:
             order = list(nodes)
             size = max(replication.n, len(up & set(nodes)))
+        # The sort is stable, so the live nodes come first and keep their order of preference.
         order.sort(key=lambda node: node not in up)
         chosen = tuple(sorted(order[:size]))
         chosen_regions = tuple(regions.get(node, "") for node in chosen) if regions else ()
@@ -132,11 +140,14 @@ class LogSpec(_Topic, frozen=True):
     def replicas(
         self, number: int, members: Nodes, first: int, *, regions: Regions = NO_REGIONS
     ) -> Nodes:
-        """Return a partition's replicas in Kafka's sense: they stay when they die. The preferred leader is first.
+        """Return the N nodes that Kafka's clients see as the replicas of a partition, the preferred leader first.
 
-        Without an assignment, they are the node `first` and those after it, from each region in turn.
+        The list does not depend on which nodes are up. Explicitly assigned nodes come first. The others follow in
+        the order of their numbers, beginning at node `first` and wrapping around, and alternate between the
+        regions.
         """
         assigned = self.assigned[number] if number < len(self.assigned) else ()
+        # No node has the number 0, so no candidate is left out for being the sequencer.
         ring = sorted(self.candidates(members, 0), key=lambda node: (node < first, node))
         if regions:
             ring = alternating(ring, regions)
@@ -149,6 +160,7 @@ class LogSpec(_Topic, frozen=True):
         """
         everyone = set(members)
         minority = (len(members) - 1) // 2
+        # Take a typical placement: partition 0, with the first allowed node as its sequencer and all nodes up.
         placement = self.placement(0, members, (self.nodes or members)[0], everyone)
 
         def tolerated(holds: Callable[[Set[int]], bool], at_most: int) -> int:
@@ -181,14 +193,18 @@ def _assigned_first(assigned: Nodes, order: list[int]) -> list[int]:
 
 
 def without_default_retention(log: LogSpec) -> LogSpec:
-    """Return a log whose records expire only by a retention that somebody has set."""
+    """Return a log's settings without the default retention time. An explicitly set retention stays."""
+    # If `retain_s` came from Kafka's settings but the topic has no "retention.ms", it came from the default.
     if log.is_dated and "retention.ms" not in dict(log.configs):
         log = replace(log, retain_s=0, is_dated=False)
     return replace(log, default_retention_ms=-1)
 
 
 def _upgraded(log: LogSpec) -> LogSpec:
-    """Fill in `is_dated` for a catalog that lacks the field."""
+    """Fill in `is_dated` for a log from an older catalog, which lacks that field.
+
+    The field is true if the log's `retain_s` matches its Kafka setting "retention.ms".
+    """
     text = dict(log.configs).get("retention.ms", "")
     return replace(log, is_dated=text.isdecimal() and log.retain_s == retention_s(int(text)))
 
@@ -217,6 +233,7 @@ class Catalog(msgspec.Struct, frozen=True):
             catalog = msgspec.json.decode(value, type=cls)
         except (msgspec.DecodeError, RecursionError) as error:
             raise ValueError(str(error)) from None
+        # Older releases did not write this field. In their catalogs it must be derived from the other settings.
         if b'"is_dated":' in value:
             return catalog
         return replace(catalog, logs=tuple(map(_upgraded, catalog.logs)))

@@ -29,7 +29,10 @@ class CatalogWatch:
         return cast("KeyValueMachine", self.root.machine).state.get(CATALOG_KEY)
 
     def decode_if_changed(self, item: Item | None) -> Catalog | None:
-        """Return the catalog in `item`, or None if it has not changed. A missing or damaged one is empty."""
+        """Decode the catalog in `item` and update `is_valid`. Return None if it is unchanged since the last call.
+
+        If the key was deleted or cannot be decoded, return an empty catalog.
+        """
         revision = item.mod_revision if item else 0
         if revision == self._revision:
             return None

@@ -7,6 +7,10 @@ A record of a transaction replaces others only if this node has its commit marke
 
 A topic of Kafka has segments, which exist only as offsets in memory. The records of the active segment, and of
 segments that are too young, neither go nor replace others.
+
+A *pass* compacts one partition once. A *head* is the metadata of a batch, and its `totals` are the partition's
+cumulative size and latest times. The *checkpoint* is the offset up to which Raft has recorded the records as
+*released*, which means acknowledged. Below the checkpoint's `stable` offset, no transaction is open.
 """
 
 from __future__ import annotations
@@ -114,7 +118,10 @@ class Cleaner:
             done.set(left is not None and not storage.log.disk_full)
 
     async def _compact_if_due(self, storage: Storage, partition: int, known: Known) -> None:
-        """Apply the rule that the log's settings choose. New settings discard the progress so far."""
+        """Compact a partition if it is due: by its dirty ratio if the log has segments, and otherwise by its growth.
+
+        If the segment settings have changed, first discard the progress that was tracked under the old ones.
+        """
         rules = known.log.segments
         if self._progress[partition].rules != rules:
             self._progress[partition] = _Progress(rules)
@@ -135,7 +142,12 @@ class Cleaner:
     async def _compact_if_dirty(
         self, storage: Storage, known: Known, progress: _Progress, rules: Segments
     ) -> None:
-        """Compact the segments that are closed and old enough, if their share of new bytes exceeds the dirty ratio."""
+        """Compact a partition's old segments if enough of their bytes have never been compacted.
+
+        First assign the new batches to segments. Then find the newest closed segment that is older than
+        `rules.lag_ms` and lies before every open transaction. Run a pass up to its end if the share of uncompacted
+        ("dirty") bytes exceeds `rules.dirty_ratio`.
+        """
         host = self._host
         log = known.log  # the pass checks that these settings still hold
         checkpoint = known.state.checkpoint
@@ -158,9 +170,11 @@ class Cleaner:
     async def _run_pass(
         self, storage: Storage, known: Known, log: LogSpec, below: int
     ) -> int | None:
-        """Compact below an offset, and return the bytes left there.
+        """Compact a partition below the offset `below`, and return how many payload bytes remain there.
 
-        Return None if the settings in `log` turn out to be stale (`node.dlog.barrier`).
+        Compaction cannot be undone, so first confirm that this node's catalog is current (`node.dlog.barrier`).
+        Return None without compacting if the partition is gone, its settings differ from `log`, or compaction is
+        off.
         """
         host = self._host
         state = known.state
@@ -171,7 +185,10 @@ class Cleaner:
         return await _compact(host, storage, partition, state, below)
 
     async def _confirm(self, storage: Storage) -> None:
-        """Pass the read barrier. Keep freeing space meanwhile, because group 0 may be waiting for that space."""
+        """Wait until this node's copy of the catalog in group 0 is confirmed as current (`node.dlog.barrier`).
+
+        Meanwhile keep freeing the space of deleted batches, because on a full disk group 0 may need that space.
+        """
         loop = self._host.loop
         confirmed = Future[None]()
         news = Signal()
@@ -187,7 +204,7 @@ class Cleaner:
 
 
 def _heads(storage: Storage, known: Known, start: int) -> Iterator[Head]:
-    """Yield this node's heads from an offset up to the checkpoint."""
+    """Yield the heads of the batches that this node stores, from offset `start` up to the checkpoint."""
     state = known.state
     for epoch in state.epochs:
         end = epoch.limit(state.checkpoint.offset)
@@ -200,9 +217,13 @@ def _heads(storage: Storage, known: Known, start: int) -> Iterator[Head]:
 
 
 def _assign_segment(head: Head, rules: Segments, progress: _Progress) -> None:
-    """Add the next batch to the active segment, or begin a new one with it."""
+    """Account for the next batch in `progress`: add it to the active segment, or begin a new segment with it.
+
+    The active segment is closed if the batch would take it beyond the size or the time span that `rules` allow.
+    """
     totals = head.totals
     if progress.active is None:
+        # This is the first batch that the node has. The bytes before it do not count as waiting for compaction.
         progress.cleaned = totals.size - head.size
         progress.active = _SegmentStart(progress.cleaned, totals.time_ms)
     elif (
@@ -236,6 +257,7 @@ async def _compact(
                 continue
             batch = storage.batch(partition, head.epoch, head.offset)
             assert batch is not None, "its head is there"
+            # A batch from the oldest open transaction on stays as it is.
             smaller = keys.without_older(batch) if head.end <= state.checkpoint.stable else batch
             assert (smaller.head.offset, smaller.head.end) == (head.offset, head.end), (
                 "offsets stay"
@@ -245,6 +267,8 @@ async def _compact(
                 written = storage.write(smaller)
             left += smaller.head.size
             work += head.size + _BATCH_COST_BYTES
+            # Pause for the node's other work, and wait for the newest rewritten batch so that writes do not pile
+            # up.
             if work >= _SLICE_BYTES:
                 await (written or host.loop.sleep(0))
                 written = None
@@ -268,7 +292,11 @@ class _Keys:
             self._markers[origin.producer] = origin
 
     def without_older(self, batch: Batch) -> Batch:
-        """Return a batch without the records whose key has a newer record. Remember its other keys, if committed."""
+        """Return the batch without the records whose key the pass has already seen in a newer record.
+
+        Remember the batch's other keys, so that older records with these keys are removed later. Keys are not
+        remembered if their transaction lacks a commit marker, or once the memory limit is reached.
+        """
         records = unpack_records(batch.payload)
         removed = False
         origin = batch.head.origin

@@ -2,6 +2,10 @@
 
 A request always names the epoch and the offsets that the log has from it. So a storage node that has missed
 a closing record cannot hand out a batch which that record excludes.
+
+A *head* is the metadata of a batch, and a *holder* is a node that stores the batch. An *epoch* is the period of one
+sequencer, the node that assigns offsets. A *span* is a range of offsets in one epoch. A *stretch* lists the batches
+and the gaps of such a range in the order of their offsets.
 """
 
 from __future__ import annotations
@@ -65,9 +69,10 @@ def merge(answers: Mapping[int, Heads], start: int, end: int) -> list[Found | Ga
 async def survey(
     loop: Loop, nodes: Iterable[int], span: Describe, timeout: int, copies: int = 1
 ) -> tuple[list[Found | Gap], set[int]]:
-    """Find the first batches of a span. Also return which nodes have answered.
+    """Ask `nodes` which batches of a span they store. Return the batches and gaps, and the nodes that answered.
 
-    It waits for slow nodes only while a batch has fewer than `copies`.
+    Stop waiting for slow nodes once no gap is left and every batch has at least `copies` holders. An answer has a
+    limited length, so the result may cover only the beginning of the span.
     """
 
     def stretch(replies: Replies) -> list[Found | Gap]:
@@ -142,7 +147,8 @@ async def store(
     """
 
     def take_late(node: int, reply: Reply) -> None:
-        if late is not None and type(reply) is Done:  # not `Buffered`
+        # Compare the exact type, because the subclass `Buffered` means that the copy is not durable yet.
+        if late is not None and type(reply) is Done:
             late.add(node)
 
     return await loop.ask_all(

@@ -6,6 +6,8 @@ sticky      the same, but anew for each block of offsets, as in LogDevice
 cidon       one of a few copysets that all partitions share (Cidon et al., USENIX ATC 2013)
 
 With regions, every rule chooses only among the copysets that are spread over them most evenly.
+
+A *copyset* is the N nodes that store one batch. It is chosen from the *node set*, the nodes of the current epoch.
 """
 
 from __future__ import annotations
@@ -41,9 +43,13 @@ def rendezvous(key: object, candidates: Iterable[int]) -> list[int]:
 
 @lru_cache(256)
 def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes, ...]:
-    """Return every copyset that a rule may choose. Sealing relies on it: never change the result.
+    """Return every set of `copies` nodes that a rule may choose for a batch.
 
-    With "cidon", a node shares data with about `scatter` others.
+    Most rules allow any combination. "cidon" shuffles the nodes a few times and cuts each order into groups, so
+    that a node shares data with about `scatter` others.
+
+    Never change this algorithm: recovery recomputes the copysets of stored epochs to decide which nodes must
+    answer.
     """
     if rule != "cidon":
         return tuple(combinations(nodes, copies))
@@ -74,7 +80,11 @@ def possible_across(
 ) -> tuple[Nodes, ...]:
     """Return every copyset that a rule may choose, among those that are spread most evenly over the regions.
 
-    `regions` has the region of each of the `nodes`. Sealing relies on the result: never change it.
+    `regions` has the region of each of the `nodes`. Most rules allow every such combination. "cidon" builds only a
+    few, in enough rounds that a node shares data with about `scatter` others.
+
+    Never change this algorithm: recovery recomputes the copysets of stored epochs to decide which nodes must
+    answer.
     """
     region_of = dict(zip(nodes, regions, strict=True))
     best = region_counts(alternating(nodes, region_of)[:copies], region_of)
@@ -101,6 +111,7 @@ def in_further_regions(holders: Nodes, candidates: Nodes, regions: Regions) -> N
     The holders keep their copies. So nodes that disagree about the regions can only make too many copies.
     """
     covered = set(map(regions.get, holders))
+    # Pick one candidate in each region. The order is a hash, so every node makes the same choice.
     others = {regions.get(node): node for node in rendezvous(holders, candidates)}
     further = tuple(node for region, node in others.items() if region not in covered)
     return further[: len(holders) - len(covered)]
@@ -108,20 +119,23 @@ def in_further_regions(holders: Nodes, candidates: Nodes, regions: Regions) -> N
 
 @lru_cache(4096)
 def with_substitutes(nodes: Nodes, members: Nodes, copies: int = 0) -> Nodes:
-    """Replace those of `nodes` that have left the cluster by other members, as far as there are any.
+    """Return `nodes`, with each node that has left the cluster replaced by another member if one is available.
 
-    A copyset from a cluster that was too small also grows to `copies` nodes.
+    If `nodes` has fewer than `copies` nodes because the cluster was too small, add members up to that number. The
+    substitutes are chosen by a hash, so every node chooses the same ones.
     """
     order = sorted(rendezvous(nodes, members), key=lambda member: member not in nodes)
     return tuple(sorted(order[: max(copies, len(nodes))]))
 
 
 def p_loss(nodes: int, copies: int, copysets: int, failed: int) -> float:
-    """Return the chance that `failed` random nodes include one of so many distinct copysets.
+    """Return the probability that `failed` random nodes include a whole copyset, which loses data.
 
-    This is Cidon's formula, but it draws without replacement. On a desk, most copysets may be in use.
+    The cluster has `nodes` nodes, and uses `copysets` distinct copysets of `copies` nodes each. This is Cidon's
+    formula, but it draws copysets without replacement, because a small cluster may use most of the possible ones.
     """
     total = comb(nodes, copies)
+    # No data is lost if all copysets in use are among those that keep at least one live node.
     return 1 - comb(total - comb(failed, copies), copysets) / comb(total, copysets)
 
 

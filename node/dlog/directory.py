@@ -23,7 +23,12 @@ FORMAT: Final = 1
 
 
 class DlogDirectory:
-    """Refuses an emptied or older log, because the node would then deny records in a recovery."""
+    """Opens and closes the write-ahead log in which this node stores the records of the distributed log.
+
+    A `LogGuard` notes in a separate file how far that log is durable. A log that ends earlier was emptied or
+    replaced by an older copy. It is refused, because the node would tell a recovery that it lacks records it has
+    confirmed.
+    """
 
     def __init__(
         self, config: NodeConfig, filesystem: Filesystem, disk: LogStore, wake: Callable[[], None]
@@ -49,7 +54,10 @@ class DlogDirectory:
         return None if self._storage is None else self._storage.log
 
     def storage(self) -> Storage | None:
-        """Return the storage, and open it if necessary. None: the disk is too full. Raises StartError."""
+        """Return the storage, and open it on first use. Return None if the disk is too full to open it.
+
+        Raises StartError if the log has lost data that was durable.
+        """
         try:
             if self._storage is None:
                 self._storage = self._open()
@@ -61,7 +69,10 @@ class DlogDirectory:
         return self._storage
 
     def _open(self) -> Storage:
-        """Open or create the log. It must reach the end that the guard has noted."""
+        """Open or create the log, and return a `Storage` on it.
+
+        Raises `LostLogError` if the log ends before the position that the guard has noted as durable.
+        """
         config = self._config
         require_known_format(self._path, FORMAT)
         if self._guard is None:
@@ -76,6 +87,7 @@ class DlogDirectory:
         identity = LogIdentity(config.cluster_id_bytes, config.node)
         log, recovered = Log.open(self._filesystem, str(self._path), identity, options)
         mark_format(self._path, FORMAT)
+        # While a backup holds the cluster's files, the storage must not delete any.
         held = partial(is_held, config.data_dir.parent)
         return Storage((log, recovered), self._disk, self._wake, guard.reached, is_held=held)
 

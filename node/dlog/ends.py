@@ -1,6 +1,10 @@
 """Answers the readers that ask, or wait, for the end of a partition. `sequencers` may change while they wait.
 
 They learn only of durable records (`node.dlog.syncs`).
+
+The *sequencer* is the node that assigns a partition's offsets. Records below its `released` offset are
+acknowledged, and below its `stable` offset no transaction is open either. The *checkpoint* is an earlier released
+offset that all nodes know through Raft.
 """
 
 from __future__ import annotations
@@ -35,9 +39,12 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
         return offset is not None and offset < end
 
     def has_answer() -> bool:
+        """Tell whether this node can answer now, as the sequencer or from the checkpoint."""
         sequencer = sequencers.get(request.partition)
         if sequencer is not None and sequencer.knows_end:
             end = sequencer.stable if request.committed else sequencer.released
+            # Wait if the offset is the next to be released, or is held back by an open transaction. An offset
+            # beyond the end of the partition is answered at once.
             must_wait = offset is not None and end <= offset <= sequencer.released
             return not must_wait or known.state.ended
         return is_in_checkpoint()
@@ -55,6 +62,7 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
         if not request.is_producer:
             await sequencer.syncs.require(released)
     elif is_answerable:
+        # Answer from the checkpoint. Node 0 tells the client that the answer is not from the sequencer.
         released = state.checkpoint.offset
         sequencer_node = 0
         oldest = next(iter(state.checkpoint.open), None)
@@ -67,9 +75,11 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
 
 
 async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Follow) -> m.Ends:
-    """Wait until the partition's term, start or end differs from what the reader has seen, and return them.
+    """Answer a long poll: return the partition's term, start and end once they differ from `request.seen`.
 
-    Raises `RefusalError`.
+    After `request.wait_ms`, return them even if they are unchanged. Before answering, make the reported records
+    durable, and with `request.confirm` prove by a Raft commit that this node still leads. Raises `RefusalError` if
+    this node is not the sequencer, or has not finished its recovery.
     """
     sequencer = sequencers.get(request.partition)
     if sequencer is None:

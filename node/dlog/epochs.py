@@ -2,6 +2,9 @@
 
 The key is the partition's id in decimal. The value is the byte `FORMAT`, and a `PartitionState` as msgpack.
 Format 1 lacks that byte and `Epoch.opened_ms`.
+
+The *sequencer* assigns the partition's offsets, and an *epoch* is the range that it assigned in one Raft term. The
+next sequencer *closes* the epoch by recording its end. Records are *released* once they are acknowledged.
 """
 
 from __future__ import annotations
@@ -82,7 +85,10 @@ class PartitionState(Value, frozen=True):
         )
 
     def excluded_from(self, epoch: int) -> int | None:
-        """Return the offset from which an epoch's batches do not belong to the log; None if that is undecided."""
+        """Return the offset from which the stored batches of an epoch are not part of the log and may be deleted.
+
+        That is the end of a closed epoch. Return None if the epoch is still open, or is newer than this state.
+        """
         if not self.epochs or epoch > self.epochs[-1].number:
             return None
         for listed in reversed(self.epochs):
@@ -91,12 +97,17 @@ class PartitionState(Value, frozen=True):
         return 0  # the epoch was forgotten, because it has no records left
 
     def next_version(self) -> PartitionState:
-        """Return the state with the next version, without the older epochs that are empty or trimmed."""
+        """Return a copy of the state with the version increased by one.
+
+        The copy omits the epochs that have no records left, because they were empty or are trimmed. The newest
+        epoch always stays.
+        """
         for earlier, later in pairwise(self.epochs):
             assert earlier.number < later.number, "each epoch has a higher term"
             assert earlier.end == later.start, (
                 "only the newest epoch is open, and offsets have no holes"
             )
+        # These epochs are all closed, so `limit` returns their end and ignores its argument.
         kept = (
             epoch for epoch in self.epochs[:-1] if epoch.limit(0) > max(epoch.start, self.start)
         )
@@ -113,6 +124,7 @@ def pack_state(state: PartitionState) -> bytes:
 
 def unpack_state(partition: int, stored: bytes | memoryview) -> PartitionState:
     """Decode a value of any known version. Raises `NewerFormatError`."""
+    # Format 1 has no version byte, and begins directly with the msgpack array.
     if stored[0] >= _ARRAY_FROM:
         return _STATE.decode(stored)
     check_format(f"the state of partition {partition} of the distributed log", stored[0], FORMAT)

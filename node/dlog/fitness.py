@@ -26,8 +26,9 @@ class Fitness(NamedTuple):
 def cores_of(node: int, reaches: Mapping[int, Reach], membership: Membership) -> Iterator[set[int]]:
     """Yield the largest majorities that include `node`, and in which all nodes reach each other.
 
-    A link that nobody has probed counts as working. Each step leaves out one end of a broken link, so
-    15 nodes take at most 2^9 steps.
+    `reaches[n].storing` lists the nodes that answered a probe from node n. A link that nobody has probed counts as
+    working. The search begins with all nodes that `node` reaches. Whenever a set contains a broken link, it tries
+    the set without one end of the link, and without the other. For 15 nodes, that takes at most 2^9 steps.
     """
     candidates = [set(reaches[node].storing)]
     while candidates:

@@ -43,6 +43,7 @@ class GroupWatch:
             return
         self._revision = state.revision
         self._read_at = now
+        # Scan all keys with the prefix GROUPS. One key more than the limit reveals whether any are left out.
         items = [item for _, item in islice(state.scan(GROUPS, _END), KEYS_MAX + 1)]
         self.has_more = len(items) > KEYS_MAX
         found = [
@@ -67,6 +68,7 @@ def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
     for item in items:
         with contextlib.suppress(ValueError, TypeError, IndexError, OverflowError, RecursionError):
             # Any client can write these keys; `raftdeck dlog groups` reports that.
+            # Match the parts after "/dlog/groups/NAME/".
             match bytes(item.key).split(b"/")[4:]:
                 case [b"generation"]:
                     generation = msgspec.json.decode(item.value, type=_Generation)
@@ -79,6 +81,7 @@ def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
                     # The status is sent as msgpack, whose integers have 64 bits.
                     if all(abs(value) < 1 << 63 for value in pair):
                         offsets.append(pair)
+    # Kafka's clients share one member key, so only the "generation" value lists them individually.
     is_kafka = KAFKA.encode() in members
     count = len(generation.members if is_kafka else members)
     return ConsumerGroupSnapshot(name, count, is_kafka, number, tuple(offsets))

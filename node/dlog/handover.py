@@ -3,6 +3,9 @@
 When its term ends, a sequencer cannot tell whether the next one will recover these batches. A producer without an
 id repeats them, and they may be stored twice. A failure may cause that, but a new setting or a planned transfer of
 the leadership must not. Raft does not see these batches, so it would take a busy group for an idle one.
+
+The *sequencer* assigns a partition's offsets while its node leads the partition's Raft group. A batch is *in
+flight* from then until enough storage nodes have confirmed it.
 """
 
 from __future__ import annotations
@@ -34,7 +37,11 @@ class Handovers:
     async def append(
         self, group: GroupRuntime, sequencer: Sequencer | None, request: Append
     ) -> Reply:
-        """Pass a batch to its sequencer, unless the term is about to end. Raises `RefusalError`."""
+        """Pass a batch to its sequencer, and count it as in flight until its outcome is known.
+
+        Raises `RefusalError` if this node does not lead the group, or if its term is about to end or has just
+        changed.
+        """
         core = group.core
         if core.role not in (Role.LEADER, Role.CANDIDATE):
             raise RefusalError(Problem.NOT_SEQUENCER)
@@ -45,7 +52,9 @@ class Handovers:
         self._count(group, 1)
         try:
             reply = await sequencer.append(request)
-            if isinstance(reply, Numbered):  # it is still in flight
+            # This early reply comes before the batch is stored. Count the batch a second time, so that it stays
+            # counted after the `finally` below, until its outcome is known.
+            if isinstance(reply, Numbered):
                 self._count(group, 1)
                 sequencer.newest_outcome.then(lambda _: self._count(group, -1))
             return reply
@@ -61,7 +70,10 @@ class Handovers:
         self._answered.fire()
 
     async def drain(self, group: GroupRuntime) -> None:
-        """Refuse new batches until those in flight are answered. The caller must end the term at once."""
+        """Refuse the group's new batches while waiting for those in flight, for about `DRAIN_NS` at most.
+
+        New batches are accepted again when this returns, so the caller must end the term at once.
+        """
         self._drains[group] += 1
         try:
             await self._loop.until(

@@ -34,8 +34,12 @@ class Known(msgspec.Struct):
         return self.log.partitions[self.number]
 
     def placed_sets(self) -> Iterator[tuple[NodeSet, tuple[str, ...]]]:
-        """Yield the node set of each epoch that is open or has records, with its `Placement.regions`."""
+        """Yield the storage nodes and replication settings of each epoch, paired with the regions of those nodes.
+
+        An epoch is the range of offsets that one sequencer assigned. Closed epochs without records are skipped.
+        """
         replication = self.log.replication
+        # A write needs W storage nodes, and one more node if the sequencer stores no copy itself.
         nodes_min = replication.w if self.log.sequencer_stores else replication.w + 1
         for epoch in self.state.epochs:
             if epoch.end is None or epoch.end > max(epoch.start, self.state.start):

@@ -94,7 +94,11 @@ class SparseCounter:
         self._file.close()
 
     def take(self, count: int = 1) -> range:
-        """Return consecutive new numbers. Raises `IdError`."""
+        """Return `count` consecutive unused numbers. Raises `IdError`.
+
+        If too few are reserved, first reserve another block on disk: at least `count` numbers, and otherwise no
+        more than the limit allows.
+        """
         if count < 1:
             raise ValueError("count must be at least 1")
         if self._next + count > self.reserved:
@@ -108,7 +112,11 @@ class SparseCounter:
             self._grow(value - self.reserved)
 
     def _grow(self, count: int) -> None:
-        """Reserve numbers. After an error it never tries again, because a second fsync may lie."""
+        """Durably reserve `count` more numbers by growing the file, and continue with the first of them.
+
+        Raises `IdError` at the limit or after an I/O error. Such an error is permanent, because after a failed
+        fsync a second one may report success although the data is lost.
+        """
         if not self._failure and self.reserved + count <= self._limit:
             try:
                 end = self._extend(count)
@@ -116,6 +124,7 @@ class SparseCounter:
             except OSError as error:
                 self._failure = error.strerror or str(error)
             else:
+                # Check the limit again, because with "ticket" other processes may have grown the file too.
                 if end <= self._limit:
                     self._next = end - count
                     self.reserved = end
@@ -131,6 +140,7 @@ class SparseCounter:
         if self._file.write(bytes(count)) != count:
             raise OSError("the disk is full")
         end = self._file.tell()  # with O_APPEND, this is a fetch-and-add of the kernel
+        # When the write crosses a page boundary, free the disk blocks of all full pages. Only the size matters.
         if self._variant == "ticket" and end // _PAGE > (end - count) // _PAGE:
             punch_hole(self._file.fileno(), 0, end - end % _PAGE)
         return end
@@ -186,15 +196,21 @@ class Snowflake:
         self._sequence = 0
 
     def take(self, count: int = 1) -> range:
-        """Return 1 to 4,096 consecutive ids. A full millisecond borrows the next one. Raises `IdError`."""
+        """Return 1 to 4,096 consecutive ids. Raises `IdError`.
+
+        If the current millisecond has too few sequence numbers left, use the next millisecond without waiting for
+        it.
+        """
         per_ms = 1 << TWITTER.sequence_bits
         if not 1 <= count <= per_ms:
             raise ValueError(f"count must be from 1 to {per_ms}")
         is_full = self._sequence + count > per_ms
         earliest_ms = self._time_ms + 1 if is_full else self._time_ms
         time_ms = max(self._wall_ms() - EPOCH_MS, earliest_ms)
+        # An id has 41 bits for the time.
         if time_ms >> 41:
             raise IdError("the clock is beyond the year 2095; correct the clock")
+        # Store a later time before using this one, so that a restart begins above every id that was given out.
         if time_ms >= self._mark.reserved:
             self._mark.raise_to(time_ms + self._window_ms)
         if time_ms > self._time_ms:

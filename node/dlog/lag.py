@@ -24,10 +24,11 @@ class RecordLag:
     def check(
         self, policy: Policy, storage: Storage, partitions: Mapping[int, Known], now: int
     ) -> None:
-        """Estimate how long the disk needs for the overdue batches, and report that to the node's `OwnLags`.
+        """Estimate how long this node's disk needs for the overdue batches, and record that in `policy.own_lags`.
 
-        A batch is overdue if a checkpoint covers it, but this node has not written it yet. All groups share
-        their `OwnLags`, so `policy` may be that of any group.
+        A batch is overdue if this node is still writing it, although the partition's checkpoint shows that other
+        nodes have stored it and it is acknowledged. All Raft groups of a node share `own_lags`, so `policy` may be
+        that of any group.
         """
         core = policy.core
         self.check_at = now + 2 * core.config.heartbeat_ns

@@ -39,7 +39,11 @@ class Liveness:
         self._up = set()
 
     def up(self) -> set[int]:
-        """Return this node, and the nodes that it has heard recently. Only a leader hears all nodes."""
+        """Return this node and the nodes that it has heard recently. Only a leader hears all nodes.
+
+        The result is cached for the turn. Computing it also clears the "disconnected" mark of the nodes that are
+        up.
+        """
         if not self._up:
             self._up = {self._detector.node, *self._detector.alive(self._loop.now)}
             self._disconnected -= self._up
@@ -50,9 +54,10 @@ class Liveness:
         return self._disconnected - self.up()
 
     def storing(self, partition: int) -> set[int]:
-        """Return the nodes that are `up`, have space, and have stored an entry of the partition's current term.
+        """Return the nodes that are `up`, have space, and keep storing the entries of the partition's Raft group.
 
-        Such an entry proves that the disk and both directions of the link work. Only the leader knows this.
+        A follower must have stored an entry of the current term, which proves that its disk and both directions of
+        the link work. Only the group's leader knows this, so on any other node the result is simply `up`.
         """
         group = self._groups.of(partition)
         core = group.core
@@ -74,7 +79,11 @@ class Liveness:
         return max(PROBE_TIMEOUT_NS_MIN, self._detector.timeouts.high)
 
     async def probe(self, timeout_ns: int = 0, size: int = 0) -> set[int]:
-        """Ask all nodes for a durable write. Return those that succeed, and graylist the others."""
+        """Ask all nodes for a small durable write, and return those that succeed.
+
+        A node fails if it lacks room for a batch of `size` bytes. The nodes that fail although they are still
+        connected become the graylist, which new epochs avoid for a while.
+        """
         timeout_ns = max(timeout_ns, self.probe_timeout_ns)
         nodes = {*self._detector.peers, *self.up()}
         replies = await self._loop.ask_all(nodes, Probe(0, size), timeout_ns)

@@ -135,7 +135,7 @@ class Loop:
 
     @property
     def next_deadline(self) -> int:
-        """When `run` has something to do."""
+        """The time at which `run` next has work: now if a coroutine is ready, or else the earliest pending timer."""
         timers = self._timers
         while timers and timers[0].number not in self._pending:
             heappop(timers)  # its request was answered
@@ -153,6 +153,7 @@ class Loop:
             if task not in self.tasks:
                 continue  # it was cancelled
             try:
+                # Run the coroutine until it awaits a `Future`. It becomes ready again when that future is set.
                 awaited = task.send(None)
             except StopIteration:
                 del self.tasks[task]
@@ -174,8 +175,9 @@ class Loop:
     def _extension_ns(self, node: int, timer: _Timer) -> int:
         """Return how much longer to wait for a request that has timed out; 0 to give up.
 
-        Slow emulated hardware extends the timeout, and so does a message that is still crossing a narrow
-        link. Each extension is short, because the hardware may change meanwhile.
+        There are two reasons to wait. The emulated hardware may need more time for the bytes in flight. Or a
+        message to or from the node is still crossing a slow link, which counts for at most `LATE_NS`. Each
+        extension is short and is then reconsidered, because the hardware may change meanwhile.
         """
         end = timer.timeout_at
         if self.allowance_ns is not None:
@@ -236,7 +238,10 @@ class Loop:
     async def until(
         self, condition: Callable[[], object], signal: Signal, timeout: int | None = None
     ) -> bool:
-        """Wait until a condition holds, or for the timeout. Return whether it holds."""
+        """Wait until `condition` holds, or for the timeout. Return whether it holds.
+
+        The condition is checked at the start, whenever `signal` fires, and at the timeout.
+        """
         end = FOREVER if timeout is None else self.now + timeout
         while not condition():
             if self.now >= end:
@@ -276,9 +281,10 @@ class Loop:
         *,
         late: Callable[[int, Reply], object] | None = None,
     ) -> Future[Replies]:
-        """Send a request to several nodes. Wait until the replies are `enough`, or complete.
+        """Send a request to several nodes, and return a future of their replies by node.
 
-        `late` gets the replies that were needed, but come after the timeout.
+        The future is set once `enough(replies)` is true, or every node has answered or timed out. If a node times
+        out before that and answers later, its reply is passed to the callback `late`.
         """
         asked = sorted(set(nodes))
         replies = Replies()
@@ -288,8 +294,10 @@ class Loop:
             result.then(partial(self._release_bytes, size))
 
         def take(node: int, number: int, reply: Reply) -> None:
-            """Collect one node's reply. After a timeout, keep listening on behalf of `late`."""
+            """Collect one node's reply, and set the result once the replies suffice. Ignore replies after that."""
             if not result.done:
+                # The node has not answered. Wait again under the same request number, and pass the outcome to
+                # `late`.
                 if reply is _SILENT and late is not None:
                     self._expect(node, LATE_NS, number)[1].then(partial(late, node))
                 replies[node] = reply
@@ -326,7 +334,11 @@ class Loop:
     def _expect(
         self, node: int | None, timeout: int | None, number: int = 0
     ) -> tuple[int, Future[Any]]:
-        """Register a wait for a node's reply, or for the timeout alone. Return its number and its future."""
+        """Register a wait, and return its number and the future that ends it.
+
+        The wait is for a reply from `node`, or only for the timeout if `node` is None. It gets a new number unless
+        the caller passes that of an earlier request.
+        """
         number = number or next(self._numbers)
         future: Future[Any] = Future()
         self._pending[number] = node, future

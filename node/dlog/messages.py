@@ -346,7 +346,10 @@ def encode(number: int, message: Request | Reply) -> tuple[Buffer, Buffer]:
 
 
 def refuse_read(parts: Sequence[Buffer]) -> Sequence[Buffer]:
-    """Return BUSY in place of encoded `Batches`, so that the client asks again. Return other parts unchanged."""
+    """Replace an encoded reply that carries records (`Batches`) with a small BUSY failure.
+
+    The client then asks again. Any other message, or one that cannot be decoded, is returned unchanged.
+    """
     try:
         number, reply = decode(*parts)
     except ValueError:  # a relayed reply is not checked
@@ -355,7 +358,11 @@ def refuse_read(parts: Sequence[Buffer]) -> Sequence[Buffer]:
 
 
 def decode(first: Buffer, payload: Buffer) -> tuple[int, Request | Reply]:
-    """Return the arguments of `encode`. Raises ValueError. The receiver checks the payload."""
+    """Decode the two parts that `encode` made, and return the request number and the message.
+
+    Raises ValueError if the first part is malformed. The payload is attached unchecked, so the caller must verify
+    it.
+    """
     try:
         number, message = _DECODER.decode(first)
     except (msgspec.DecodeError, RecursionError, OverflowError, TypeError) as error:

@@ -36,6 +36,7 @@ class Outbox:
     def flush(self) -> None:
         """Send all queued messages."""
         for receiver, parts in self._parts.items():
+            # A parcel belongs to no Raft group or term, so both fields are 0.
             parcel = Parcel(GroupId(0), self._node, NodeId(receiver), Term(0), tuple(parts))
             self._transport.send([parcel])
         self._parts = {}

@@ -29,7 +29,10 @@ class PartitionGroups:
 
 
 def term_led(group: GroupRuntime) -> int:
-    """Return the current term if this node leads the group and has applied all earlier terms; else 0."""
+    """Return the current term if this node leads the group and has applied an entry of that term; else 0.
+
+    Having applied such an entry proves that the node's state includes everything that earlier leaders committed.
+    """
     core = group.core
     if core.role is Role.LEADER and core.log.term_at(group.applied) == core.term:
         return core.term

@@ -1,4 +1,8 @@
-"""Keeps a node's partitions in step with the catalog and their Raft groups, and runs their sequencers."""
+"""Keeps a node's partitions in step with the catalog and their Raft groups, and runs their sequencers.
+
+The *catalog* lists all logs and their partitions. Each partition stores its state in a Raft group, whose leader
+runs the partition's *sequencer*, which assigns offsets. Each term of a sequencer is an *epoch* of the partition.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,12 @@ class PartitionTable:
         """By partition: the revision of the state that was last decoded."""
 
     def apply_catalog(self, catalog: Catalog) -> None:
-        """Run exactly the partitions of a catalog. Delete only the records that it names as removed."""
+        """Bring this node's partitions in line with a new catalog.
+
+        Add or update each listed partition and start its Raft group. Forget the partitions that are not listed, but
+        delete their records only if the catalog explicitly names them as removed. So a catalog that is lost by
+        mistake destroys no data.
+        """
         self.layout_version += 1
         has_new_nodes = False
         for log in catalog.logs:
@@ -76,7 +85,10 @@ class PartitionTable:
         self._revisions.pop(partition, None)
 
     def follow_groups(self) -> None:
-        """Read the groups that have applied entries, or whose leadership this node has won or lost."""
+        """Update the partition states and the sequencers of each Raft group that has changed since the last call.
+
+        A group has changed if it has applied entries, or if this node has won or lost its leadership.
+        """
         for number, position in self._positions.items():
             group = self._raft.groups[number]
             term = term_led(group)
@@ -92,6 +104,7 @@ class PartitionTable:
 
     def _read_states(self, group: GroupRuntime) -> None:
         """Decode and apply the partition states that have changed in a group."""
+        # Scan all keys of the group. Each key is a partition id in decimal.
         for _, item in cast("KeyValueMachine", group.machine).state.scan(b"\0", TO_THE_END):
             partition = int(item.key)
             known = self._partitions.get(partition)
@@ -112,7 +125,11 @@ class PartitionTable:
             self.notify_all()
 
     def _update_sequencers(self, group: GroupId, term: int) -> None:
-        """Give each partition of a group a sequencer for `term`. Term 0: this node does not lead the group."""
+        """Make the sequencers of a group's partitions match the term in which this node leads the group.
+
+        Stop the sequencers of any other term, and start the missing ones. `term` is 0 if this node does not lead
+        the group; then none is started.
+        """
         for partition, known in self._partitions.items():
             if self.groups.number_of(partition) != group:
                 continue
@@ -135,7 +152,11 @@ class PartitionTable:
             known.changed.fire()
 
     def is_current(self) -> bool:
-        """Tell whether the groups of the partitions have the same members as group 0, and are applied."""
+        """Tell whether this node has caught up with the Raft groups of all partitions.
+
+        Each group must have the same voters as group 0, have applied an entry of its current term, and have no
+        backlog.
+        """
         groups = (self._raft.groups[number] for number in self._positions)
         return all(
             tuple(sorted(group.core.membership.voters)) == self._host.members

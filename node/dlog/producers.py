@@ -5,6 +5,9 @@ The table depends only on the heads of the log. So a new sequencer rebuilds it f
 
 A transaction is open from its first batch to its marker. The first offset of the oldest open one is the
 *last stable offset*: below it, the outcome of every record is known.
+
+A batch's `Origin` names its producer, the producer's epoch, its sequence number and its transaction. A *marker* is
+a batch that commits or aborts a transaction. A producer is *fenced* once a later epoch or transaction replaces it.
 """
 
 from __future__ import annotations
@@ -66,9 +69,11 @@ class Producers:
         return tuple(self._states.values())
 
     def duplicate(self, origin: Origin, count: int) -> int | None:
-        """Return the offset of a batch if the log has it already. A transaction has only one marker.
+        """Return the offset of the original if a batch of `count` records is a retry; otherwise None.
 
-        The transaction must match too, because two producers may hold one epoch after a restore.
+        A marker is a retry if its transaction has already ended. Any other batch is a retry if one of the
+        producer's last batches has the same sequence number and count. The epoch must match, and so must the
+        transaction, because two producers may hold the same epoch after a restore from a backup.
         """
         known = self._states.get(origin.producer)
         if known and origin.marker:
@@ -94,7 +99,15 @@ class Producers:
     def check(
         self, origin: Origin, tried_from: int | None = None, *, is_next: bool = False
     ) -> None:
-        """Raise `RefusalError` unless this is the next batch of its producer. See `Append`."""
+        """Raise `RefusalError` unless a batch may be appended as the next one of its producer.
+
+        A marker always may. Other batches are refused if their transaction has ended, too many transactions are
+        open, the producer is fenced, or the sequence number is not the expected one.
+
+        An unknown producer must begin at sequence 0, unless `is_next` promises that no earlier batch is on its way.
+        For a retry, `tried_from` is the lowest offset that the first attempt can have got. The retry is refused if
+        the table may have forgotten that attempt, because a duplicate could not be detected.
+        """
         if origin.marker:
             return
         known = self._states.get(origin.producer)
@@ -129,15 +142,20 @@ class Producers:
         return next(state for state in self._states.values() if state.producer not in self.open)
 
     def add(self, head: Head) -> None:
-        """Note the next batch of the log. A later transaction aborts an open one of its producer."""
+        """Update the open transactions and the producer's recent batches with the next batch of the log.
+
+        If the table then exceeds `PRODUCERS_MAX`, forget the producer that has been silent longest.
+        """
         origin = head.origin
         producer = head.origin.producer
         if not producer:
             return
+        # A marker ends the producer's open transaction, and so does a batch that does not belong to it.
         if origin.marker or not self.is_open(origin):
             self.open.pop(producer, None)
             if origin.transaction and not origin.marker:
                 self.open[producer] = Open(producer, origin.transaction, head.offset)
+        # Remove the entry and insert it again below, so that the dict stays ordered by the latest activity.
         known = self._states.pop(producer, None) or ProducerState(producer, 0)
         if not origin.marker:
             before = known.batches if known.epoch == origin.epoch else ()

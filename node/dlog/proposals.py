@@ -27,7 +27,11 @@ class Proposals:
         self._queued_bytes = 0
 
     def propose(self, partition: int, term: int, state: PartitionState) -> bool:
-        """Queue a state for the partition's group. Return False unless this node can write in `term` now."""
+        """Queue a partition's new state for its Raft group, and return whether it was accepted.
+
+        It is refused unless this node leads the group in `term` and is not transferring the leadership. The queue
+        is written at the end of the turn, or at once if it has grown large.
+        """
         group = self._groups.of(partition)
         self._loop.request_turn()  # in which Raft sends the entry
         if term_led(group) != term or group.core.hands_over:
@@ -58,7 +62,11 @@ class Proposals:
         self._loop.request_turn()
 
     def end_term(self, partition: int, term: int) -> None:
-        """Campaign for the next term of the partition's group, if this node still leads it in `term`."""
+        """Step down and campaign again, if this node still leads the partition's group in `term`.
+
+        A sequencer does this to get a new epoch, for example on other storage nodes, because each epoch needs its
+        own term.
+        """
         group = self._groups.of(partition)
         if term and term_led(group) == term:
             self.flush()

@@ -1,4 +1,8 @@
-"""What a choice of N, W, R and copysets promises. The protocol and the displays use the same functions."""
+"""What a choice of N, W, R and copysets promises. The protocol and the displays use the same functions.
+
+Each batch is sent to a *copyset* of N nodes, and is acknowledged once a *write quorum* of W has stored it. A reader
+needs R of them. Copysets are drawn from the *node set*, the storage nodes of one epoch.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,11 @@ class Placement(_Spread, frozen=True):
         return self.regions != tuple(regions[node] for node in self.nodes if node in regions)
 
     def pick(self, partition: int, offset: int, up: Set[int]) -> Nodes | None:
-        """Choose the copyset of a batch, among those that have a write quorum. None if none has."""
+        """Choose the copyset for the batch at `offset`. Return None if no copyset has W nodes that are `up`.
+
+        A hash of the partition and the offset selects the first copyset to try, and the others follow in turn. The
+        rule "sticky" hashes the offset's block instead, so that consecutive batches go to the same nodes.
+        """
         replication = self.replication
         copysets = self.copysets
         block = offset // replication.block if replication.copysets == "sticky" else offset

@@ -8,6 +8,10 @@
 
 An interrupted recovery does no harm. It has only copied batches, and an offset has only one batch in an
 epoch. Two recoveries may find different ends, but Raft commits only one closing record.
+
+The *sequencer* assigns a partition's offsets, and an *epoch* is its term in that role. A *sealed* node refuses its
+writes. A *head* is the metadata of a batch; `head.released` is an offset below which all batches are known to have
+W durable copies. The *tail* is the batches after the last checkpoint that stay in the epoch.
 """
 
 from __future__ import annotations
@@ -47,6 +51,7 @@ class Recovery:
         sealed: dict[int, Heads] = {}
 
         def is_enough(replies: Replies) -> bool:
+            """Tell whether the sealed nodes, including those in `replies`, leave the others without a write quorum."""
             given_up = nodes - set(self._host.members) if self.accepts_loss else ()
             return self._placement.can_seal({*sealed, *only(Heads, replies), *given_up})
 
@@ -55,10 +60,12 @@ class Recovery:
             timeout = next(timeouts)
             replies = await loop.ask_all(nodes - set(sealed), self._seal, timeout, is_enough)
             sealed |= only(Heads, replies)
+            # `sealed` already includes the new replies.
             if is_enough({}):
                 self.problem = ""
                 return sealed
             self.problem = f"epoch {self._seal.epoch} is not sealed on {names(nodes - set(sealed))}"
+            # If even all current members would not suffice, only the operator can unblock the recovery.
             if not self._placement.can_seal({*sealed, *self._host.members}):
                 self.problem += (
                     "; to continue without removed nodes: raftdeck dlog seal LOG --accept-loss"
@@ -69,6 +76,8 @@ class Recovery:
         """Return the batches that stay in the epoch: those before the first gap (step 2).
 
         A gap that is known to be released is lost data. It does not end the epoch, and consumers report it.
+
+        With `accepts_loss`, no gap ends the epoch, so every batch that was found stays.
         """
         assert self.accepts_loss or self._placement.can_seal(sealed.keys()), "the seal comes first"
         heads = [head for answer in sealed.values() for head in answer.heads]
@@ -83,12 +92,13 @@ class Recovery:
         return kept
 
     async def complete(self, tail: list[Found], timeout: int) -> bool:
-        """Give each batch of the tail a write quorum of copies (step 3).
+        """Copy each batch of the tail until W nodes hold it, or all members if there are fewer (step 3).
 
-        Return False if a node has failed meanwhile. Then recovery begins again.
+        Return False if a batch cannot be fetched from its holder. The caller then begins the recovery again.
         """
         released = max((found.head.released for found in tail), default=0)
         quorum = min(self._placement.replication.w, len(self._host.members))
+        # Batches below `released` already had their W copies. Of the others, take those that have too few holders.
         weak = [found for found in tail if found.end > released and len(found.holders) < quorum]
         while weak:
             batches = await copies.fetch(self._host.loop, weak, timeout)
@@ -99,7 +109,12 @@ class Recovery:
         return True
 
     async def _copy(self, batch: Batch, holders: set[int], quorum: int) -> None:
-        """Store a batch until `quorum` nodes hold it. Try its copyset first, and then any member."""
+        """Send a batch to further nodes until `quorum` nodes hold it, and add them to `holders`.
+
+        The first attempt uses the live nodes of the batch's own copyset, and later attempts use all members. The
+        quorum is capped at the number of members. This retries without a time limit, and reports failures in
+        `problem`.
+        """
         host = self._host
         head = batch.head
         request = Store(head.partition, self._seal.term, head, batch.payload)

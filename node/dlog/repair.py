@@ -3,6 +3,11 @@
 It also copies batches that are in too few regions, because a region was down or the regions have changed.
 It walks through each partition up to the checkpoint. It asks other nodes only where it has no batch itself.
 Records count as checked only when its copies are durable, because then a leaving node stops.
+
+The *checkpoint* is the offset up to which Raft has recorded the partition's records as acknowledged. An *epoch* is
+the range of offsets that one sequencer assigned, and has its own set of storage nodes. A *walk* is the repair's
+progress in one partition. A *gap* is a range of offsets that none of the answering nodes has; the walk retries gaps
+later.
 """
 
 from __future__ import annotations
@@ -81,7 +86,11 @@ class Repair:
         )
 
     def may_lack_copies(self, known: Known) -> bool:
-        """Tell whether a closed epoch is not checked, or the open one is from before a change of the members."""
+        """Tell whether some records of a partition may still have fewer copies than they should.
+
+        That is so if this node has not checked all closed epochs yet. It is also so if the open epoch uses a node
+        that has left the cluster, or has fewer than N nodes although more are available.
+        """
         state = known.state
         epoch = known.state.open_epoch
         if self.checked(known) < (epoch.start if epoch else state.checkpoint.offset):
@@ -104,6 +113,7 @@ class Repair:
         """Repair all partitions forever, one step of each in turn. `news` ends a pause early."""
         loop = self._host.loop
         partitions = self._host.partitions
+        # Wait until the list of members is current, because it decides which copies belong on this node.
         await self._host.confirm()
         self.has_begun = True
         while True:
@@ -111,6 +121,7 @@ class Repair:
                 await self._step(known, self._walks[known.partition.id])
                 await loop.sleep(0)
             if not any(map(self._has_work, partitions.values())):
+                # Always rest briefly, so that frequent news cannot keep the repair busy. Then wait for more work.
                 await loop.sleep(self._host.liveness.pause_ns(100 * MS))
                 pause = self._host.liveness.pause_ns(SECOND)
                 await loop.until(lambda: any(map(self._has_work, partitions.values())), news, pause)
@@ -122,7 +133,11 @@ class Repair:
         return is_due or walk.offset < known.state.checkpoint.offset
 
     async def _step(self, known: Known, walk: _Walk) -> None:
-        """Repair the next part of a partition, within one epoch. When the gaps are due, go back to the first."""
+        """Advance the repair of a partition by one step, which stays within one epoch.
+
+        If the gaps are due for a retry, first go back to the earliest one. If this node cannot be responsible for
+        any copy in the epoch, skip the epoch without checking it.
+        """
         state = known.state
         loop = self._host.loop
         if walk.gaps and loop.now >= walk.again_at:
@@ -151,7 +166,11 @@ class Repair:
         self._advance(walk, end, gaps)
 
     def _advance(self, walk: _Walk, end: int, gaps: list[Gap]) -> None:
-        """Move a walk to `end`. The gaps that this step has found replace the earlier ones in its range."""
+        """Record that a step has checked the offsets up to `end`, and has found `gaps` there.
+
+        These gaps replace the ones that were known in the same range. If the step found gaps or was itself a retry,
+        schedule the next retry.
+        """
         other_gaps = [gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end]
         is_retry = walk.offset < walk.reached
         if gaps or is_retry:
@@ -159,11 +178,16 @@ class Repair:
         walk.gaps = {gap.start: gap for gap in (*other_gaps, *gaps)}
         walk.offset = end
         walk.reached = max(walk.reached, end)
+        # Once a retry has covered the whole range again, the silent nodes of earlier passes are out of date.
         if end == walk.reached:
             walk.silent_before = set()
 
     def _spare_nodes(self, known: Known, epoch: Epoch) -> Nodes:
-        """Return the nodes that may take additional copies; none if the epoch is in enough regions."""
+        """Return the nodes that may take extra copies to spread an epoch's batches over more regions.
+
+        Return none if the epoch's nodes already cover as many regions as its N copies can, and none of those nodes
+        has changed its region since.
+        """
         host = self._host
         placement = epoch.placement
         nodes = known.log.candidates(host.members, epoch.sequencer)
@@ -177,6 +201,8 @@ class Repair:
         """Copy the batches that this node lacks at the beginning of a span.
 
         Return the offset that the repair has reached, and the gaps before it, which no answering node has.
+
+        `spare` are the nodes that may take extra copies in further regions (`_spare_nodes`).
         """
         host = self._host
         local = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
@@ -187,6 +213,7 @@ class Repair:
         self._note_silent(self._walks[span.partition], stretch, nodes - answered)
 
         def belongs_here(found: Found) -> bool:
+            """Tell whether this node should hold a batch: in its copyset, as a substitute, or for a further region."""
             copyset_size = epoch.placement.replication.n
             owners = with_substitutes(found.head.copyset, host.members, copyset_size)
             if spare:
@@ -203,14 +230,15 @@ class Repair:
             if not copied:
                 break
             del wanted[:copied]
+        # If a copy has failed, stop before that batch, so that the next step tries it again.
         end = max(span.start, wanted[0].head.offset) if wanted else stretch[-1].end
         return end, [part for part in stretch if isinstance(part, Gap) and part.start < end]
 
     def _note_silent(self, walk: _Walk, stretch: Sequence[Found | Gap], silent: set[int]) -> None:
-        """Record the silent nodes that may have the records of the gaps.
+        """Record in `walk.silent` the nodes that did not answer and may hold the records of a gap in `stretch`.
 
-        Once all members have answered without a gap's records, the gap is lost. A member that goes silent
-        later cannot have them, so only other nodes count from then on.
+        If all members have answered and none has a gap's records, record the gap as lost. A member that goes silent
+        later cannot hold those records, so for a lost gap only silent nodes outside the cluster count.
         """
         members = set(self._host.members)
         for gap in (part for part in stretch if isinstance(part, Gap)):
@@ -220,7 +248,10 @@ class Repair:
             walk.silent |= silent - members if is_lost else silent
 
     async def _copy(self, wanted: list[Found]) -> int:
-        """Fetch and store a prefix of the wanted batches. Return its length, which is 0 after a failure."""
+        """Fetch the first of the wanted batches from other nodes, store them here, and return how many were stored.
+
+        If the storage refuses a batch because the disk is full or busy, pause briefly and leave out the rest.
+        """
         loop = self._host.loop
         writes = []
         try:

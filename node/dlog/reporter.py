@@ -1,4 +1,8 @@
-"""Builds the values of `node.dlog.status` from the running node."""
+"""Builds the values of `node.dlog.status` from the running node.
+
+A partition's *sequencer* assigns its offsets, and runs on the leader of the partition's Raft group. A *node set* is
+the nodes that store the records of one *epoch*, which is one term of a sequencer.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,10 @@ class StatusReporter:
         """`PartitionTable.layout_version` when the node sets were collected."""
 
     def snapshot(self) -> DlogSnapshot | None:
-        """Return the status; None if the cluster has never had a log."""
+        """Return this node's status of the distributed log; None if the cluster has never had a log.
+
+        Until the storage is open, the status has only the number of partitions. `DlogSnapshot` explains each field.
+        """
         host = self._host
         root = self._catalog.root
         storage = self._storage_node.storage
@@ -100,6 +107,7 @@ class StatusReporter:
         if self._layout_version == self._table.layout_version:
             return
         self._layout_version = self._table.layout_version
+        # The key omits the log's name, so that logs with the same nodes and settings share one entry.
         distinct = {
             (node_set._replace(log=""), regions): node_set
             for known in self._host.partitions.values()
@@ -109,7 +117,10 @@ class StatusReporter:
         self._node_set_regions = tuple(regions for _, regions in distinct)
 
     def _rows(self) -> tuple[PartitionSnapshot, ...]:
-        """Describe this node's partitions. Stopped ones come first, so that `ROWS_MAX` never hides them."""
+        """Describe the partitions that this node leads or knows no leader for, at most `ROWS_MAX` of them.
+
+        The partitions that are not working come first, so that the limit cuts off healthy ones before them.
+        """
         host = self._host
         groups = self._table.groups
         sequencers = self._table.sequencers
@@ -128,7 +139,7 @@ class StatusReporter:
         )
 
     def _blocked(self) -> tuple[int, ...]:
-        """Return the partitions that this node leads and cannot seal."""
+        """Return the partitions that this node leads but cannot recover, because too few storage nodes answer."""
         return tuple(
             partition
             for partition, sequencer in self._table.sequencers.items()
@@ -136,7 +147,11 @@ class StatusReporter:
         )
 
     def _needed_nodes(self, repair: Repair, blocked: tuple[int, ...]) -> tuple[int, ...]:
-        """Return the nodes that may have the only copy of a missing record, or of one in a blocked partition."""
+        """Return the nodes that may hold the only copy of some record.
+
+        These are the nodes that did not answer the repair's search for missing records, and the storage nodes of
+        the newest epoch of each partition whose recovery is `blocked`.
+        """
         partitions = self._host.partitions
         needed = {node for known in partitions.values() for node in repair.silent(known)}
         for partition in blocked:
@@ -144,7 +159,11 @@ class StatusReporter:
         return tuple(sorted(needed))
 
     def _moving(self, repair: Repair) -> tuple[int, ...]:
-        """Return the partitions for which this node may still need a former member."""
+        """Return the partitions whose records may still depend on a node that has left the cluster.
+
+        Either this node's repair has not finished an epoch that used such a node, or this node's sequencer still
+        writes to one.
+        """
         moving = {
             partition
             for partition, known in self._host.partitions.items()

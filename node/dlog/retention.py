@@ -4,6 +4,9 @@ A transaction expires with its marker. Otherwise a long one would lose its first
 of committed records could read them.
 
 A log counts the age of a batch from its arrival, and a topic of Kafka from the times in its records.
+
+A *marker* is the batch that commits or aborts a transaction. The *last stable offset* (`stable`) is the first
+offset of the oldest open transaction, or the end of the acknowledged (`released`) records if none is open.
 """
 
 from __future__ import annotations
@@ -70,7 +73,12 @@ class Retention:
         return self._searched == self._settings() and self._expired > self._sequencer.stable
 
     async def run(self) -> None:
-        """Trim forever: find the expired records, confirm the settings (`node.dlog.barrier`), trim, and pause."""
+        """Trim the partition's expired records periodically, until the sequencer cancels this task.
+
+        Each round finds the offset below which records have expired, and lowers it so that no transaction is cut. A
+        trim cannot be undone, so the round first confirms that the settings are still current
+        (`node.dlog.barrier`).
+        """
         host = self._host
         known = self._known
         sequencer = self._sequencer
@@ -87,6 +95,8 @@ class Retention:
                 if settings == self._settings():
                     sequencer.trim(offset)
             await host.loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
+            # Searching asks other nodes, so pause longer, unless expired records only wait for a transaction to
+            # end.
             if not self.is_held:
                 pause = min(known.log.retain_s // _SEARCHES_MAX, _PAUSE_S_MAX) * SECOND
                 await host.loop.until(self._has_news, known.changed, pause)
@@ -97,7 +107,11 @@ class Retention:
         return log.retain_s, log.retain_bytes, log.is_dated
 
     def _has_work(self) -> bool:
-        """Tell whether any record could have expired."""
+        """Tell whether a search for expired records is worthwhile.
+
+        With a time limit, it is whenever the partition has records. With only a size limit, the partition must
+        exceed the limit, and must have grown or got new settings since the last search.
+        """
         log = self._known.log
         if log.retain_s:
             return self._known.state.start < self._sequencer.released
@@ -129,13 +143,16 @@ class Retention:
         return offset
 
     async def _stable_at(self, end: int) -> int:
-        """Return what the last stable offset was when the partition ended at `end`.
+        """Return the highest offset up to `end` at which a trim keeps every transaction that is still open at `end`.
 
-        It replays the heads up to `end`. A trim to this offset never cuts a transaction whose marker stays.
+        That is the first offset of the oldest such transaction, or `end` if there is none. To find it, fetch the
+        heads (metadata) of the batches from the partition's start to `end`, and replay them into a fresh producer
+        table.
         """
         host = self._host
         state = self._known.state
-        if not any(producer.transaction for producer in self._sequencer.producers()[0]):
+        producer_states, _ = self._sequencer.producers()
+        if not any(producer.transaction for producer in producer_states):
             return end
         producers = Producers()
         offset = state.start
@@ -152,6 +169,7 @@ class Retention:
                 elif answered == nodes:
                     producers = Producers()  # the lost records may include markers
                 else:
+                    # A silent node may hold the batches of this gap. Wait, and then ask again from the gap on.
                     self._silent = nodes - answered
                     await host.loop.sleep(SECOND)
                     break

@@ -8,6 +8,12 @@ batch and all earlier ones have their write quorum. Only then does it answer the
 consumers see the batch. Raft stores only the epochs, and a checkpoint from time to time.
 
 There is one way to get a new epoch: a new term. For another node set, the leader campaigns again.
+
+An *epoch* is the range of offsets that one sequencer assigns. Its *placement* names the storage nodes (the *node
+set*) and the replication settings. Each batch goes to a *copyset* of N of those nodes, and W copies are its *write
+quorum*. To *seal* an epoch is to make enough of its nodes refuse the old sequencer's writes. A *head* is the
+metadata of a batch, and a *marker* is a batch that ends a transaction. The *graylist* holds the nodes that failed a
+recent probe.
 """
 
 from __future__ import annotations
@@ -198,7 +204,11 @@ class Sequencer:
 
     @property
     def knows_end(self) -> bool:
-        """Whether `released` is the end of the partition: recovery is committed, even if no new epoch can open."""
+        """Whether `released` is the true end of the partition, so that readers may be told about it.
+
+        That holds once the sequencer is ready. It also holds if the previous epoch's end is committed, and only a
+        lack of storage nodes keeps the next epoch from opening.
+        """
         is_closed = self.phase == "opening" and self._known.state.open_epoch is None
         return self.is_ready or (is_closed and self._blocker is _Blocker.NODES)
 
@@ -209,7 +219,11 @@ class Sequencer:
 
     @property
     def waits_at(self) -> tuple[bool, int] | None:
-        """None if the sequencer waits for no node or disk. Otherwise a value that changes when it makes progress."""
+        """A value by which the watchdog detects a stuck partition: it changes whenever the sequencer makes progress.
+
+        It is None while the sequencer waits for nothing. The sequencer waits if a sync is failing, batches are in
+        flight, a batch was recently refused for lack of space or nodes, or the recovery has not finished.
+        """
         if self.syncs.problem:
             return self.is_ready, self.syncs.durable(self.released)
         is_refusing = self._loop.now < self._refused_at + _REFUSING_NS
@@ -267,11 +281,16 @@ class Sequencer:
         return self._recovery.problem if self._recovery else self._problem or self.syncs.problem
 
     def ends(self) -> Ends:
-        """Return the answer to `Follow`."""
+        """Describe the partition for a reader's `Follow` request.
+
+        It has the partition's start and end offsets, its oldest open transaction, its newest time and its epochs.
+        """
         assert self.knows_end
         state = self._known.state
         epochs = [(epoch.number, epoch.start) for epoch in state.epochs]
-        if not epochs or epochs[-1][0] != self.term:  # it has ended, or lacks nodes
+        # The answer must end with the current term. If no epoch has opened in it, because the partition has ended
+        # or lacks nodes, add an empty one.
+        if not epochs or epochs[-1][0] != self.term:
             epochs.append((self.term, self.released))
         newest_ms = max(self.totals.time_ms, self.totals.dated_ms)
         return Ends(self.term, state.start, self.released, self.oldest, newest_ms, tuple(epochs))
@@ -294,7 +313,10 @@ class Sequencer:
     # ---- opening and closing epochs -------------------------------------------------------
 
     async def _run(self) -> None:
-        """Recover the previous epoch, and then either lead a new epoch or end the partition."""
+        """Recover the previous epoch, wait until nothing blocks a new one, and then open and lead it.
+
+        If the partition was split or merged and has no open transaction, mark it as ended instead.
+        """
         self._loop.spawn(self.retention.run(), self)
         if self._state.open_epoch is not None:
             await self._close(self._state.open_epoch)
@@ -306,6 +328,7 @@ class Sequencer:
         while blocked := self._find_blocker():
             self._blocker, number = blocked
             self._problem = self._blocker.value.format(number)
+            # Commit the end of the recovered epoch before waiting, because the wait may be long.
             await self._commit()
             await self._loop.until(lambda: not self._find_blocker(), self._known.changed)
             await self._confirm()
@@ -325,7 +348,11 @@ class Sequencer:
         self._unconfirmed_at = None
 
     async def _close(self, epoch: Epoch) -> None:
-        """Recover an epoch. Its closing record goes to Raft with the next commit."""
+        """Recover the previous sequencer's open epoch, and set its end in our local state.
+
+        Seal the epoch, find the batches after the checkpoint that survive (`tail`), give them enough copies, and
+        release them. The next `_commit` writes the epoch's end to Raft.
+        """
         recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
         self._recovery = recovery
         tail: list[copies.Found] = []
@@ -345,9 +372,11 @@ class Sequencer:
         self._state = replace(self._state, epochs=epochs)
 
     async def _await_contact(self) -> None:
-        """Wait briefly for the nodes that belong in the next node set, but have not stored in this term yet.
+        """Wait briefly for slow nodes before choosing the node set, so that the new epoch does not leave them out.
 
-        The previous sequencer is not awaited, because its failure has probably caused this term.
+        The wait ends once the nodes that have proved to work give the same placement as all expected nodes would.
+        At first every connected member is expected, except the previous sequencer, whose failure has probably
+        caused this term. After `_CONTACT_NS`, only the nodes that have been heard are expected.
         """
         host = self._host
         loop = self._loop
@@ -359,9 +388,9 @@ class Sequencer:
             if loop.now < began + _CONTACT_NS + host.round_trip_ns:
                 may_be_up = set(host.members) - liveness.disconnected() - previous_sequencer
                 expected = expected | may_be_up
-            if self._choose_placement(self._working_nodes()) == self._choose_placement(
-                expected - liveness.graylist()
-            ):
+            placement_now = self._choose_placement(self._working_nodes())
+            placement_expected = self._choose_placement(expected - liveness.graylist())
+            if placement_now == placement_expected:
                 return
             await loop.sleep(max(MS, (loop.now - began) // 16))
 
@@ -388,7 +417,12 @@ class Sequencer:
         )
 
     def _find_blocker(self) -> tuple[_Blocker, int] | None:
-        """Return what prevents a new epoch, with the number for the blocker's text; None if nothing does."""
+        """Return what prevents a new epoch from opening; None if nothing does.
+
+        After a split or a merge, a parent partition must end first: the result is PARENT and that partition's
+        number. If the log has too few storage nodes for a write quorum, the result is NODES and the number that it
+        needs.
+        """
         host = self._host
         known = self._known
         parents = filter(None, map(host.partitions.get, known.partition.parents))
@@ -401,7 +435,11 @@ class Sequencer:
         return None
 
     async def _lead(self) -> None:
-        """Open an epoch, and keep it until the settings or the members ask for another one."""
+        """Open a new epoch, start its background tasks, and wait until the epoch must be replaced.
+
+        That is when the log's nodes, its replication or the cluster's members change, or the partition should end.
+        Then let the batches in flight finish, and end the Raft term, so that the next sequencer takes over.
+        """
         host = self._host
         known = self._known
         assert self._state.open_epoch is None, "the last epoch is closed before the next one opens"
@@ -427,18 +465,25 @@ class Sequencer:
         host.proposals.end_term(self._id, self.term)
 
     def spread_copies(self) -> None:
-        """Renew the epoch as soon as that spreads its copies better, as after the return of a region."""
+        """Start a task that replaces the active epoch once a new one would spread its copies over more regions.
+
+        That happens when a region returns, for example. At most one such task runs.
+        """
         if self.phase == "active" and not self._is_spreading:
             self._is_spreading = True
             self._loop.spawn(self._spread_copies(), self)
 
     async def _spread_copies(self) -> None:
-        """Poll until working nodes allow a better spread over the regions, and then end the term."""
+        """Poll until the working nodes allow a better spread over the regions, and then end the term for a new epoch.
+
+        The loop stops if even all members together could not improve the spread.
+        """
         host = self._host
         while self._could_spread(set(host.members)):
             await self._loop.sleep(_SPREAD_NS - self._loop.now % _SPREAD_NS)
             if not self._could_spread(self._working_nodes()):
                 continue
+            # The probe graylists the nodes that cannot store, so the check after it is more reliable.
             await host.liveness.probe()
             if self._could_spread(self._working_nodes()) and self._can_renew():
                 await host.drain(self._id)
@@ -449,6 +494,7 @@ class Sequencer:
         """Tell whether a new epoch on `up` would cover the regions more evenly, or a node has changed its region."""
         regions = self._host.regions
         placement = self._state.epochs[-1].placement
+        # These lists count a copyset's nodes in each region, the largest count first. A smaller list is more even.
         current = region_counts(placement.copysets[0], regions)
         possible = region_counts(self._choose_placement(up).copysets[0], regions)
         return possible < current or placement.has_moved(regions)
@@ -468,7 +514,11 @@ class Sequencer:
         self._known.changed.fire()
 
     async def _commit(self, start: int = 0) -> None:
-        """Write our state with a new checkpoint, trimmed to `start`, and wait until Raft has applied it."""
+        """Propose our partition state to Raft with a checkpoint at `released`, and wait until it is applied.
+
+        First make the records below the checkpoint durable. If `start` is above the partition's start, the new
+        state also trims the records below it.
+        """
         producers, opened = self.producers()
         checkpoint = Checkpoint(self.released, self.totals, producers, opened)
         assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
@@ -481,6 +531,7 @@ class Sequencer:
         assert checkpoint.stable <= checkpoint.offset
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
         version = self._state.version
+        # Raft refuses proposals during a leadership transfer. If the transfer succeeds, this task is cancelled.
         while not self._host.proposals.propose(self._id, self.term, self._state):
             await self._loop.sleep(10 * MS)
         await self._loop.until(lambda: self._known.state.version >= version, self._known.changed)
@@ -489,6 +540,7 @@ class Sequencer:
         """Commit a checkpoint every second while batches are released, or earlier after many batches."""
 
         def released_batches() -> int:
+            """Return how many batches have been released since the committed checkpoint."""
             return self._tail_batches - len(self._window.flights)
 
         changed = self._known.changed
@@ -518,6 +570,7 @@ class Sequencer:
             raise RefusalError(Problem.NOT_READY, self.problem)
         origin = request.origin
         times = _times_of(request)
+        # The marker's transaction is already over, so there is nothing to write.
         if origin.marker and (self.phase == "ended" or self._accepted.is_past(origin)):
             return Done(self.released)
         offset = self._accepted.duplicate(origin, len(times))
@@ -528,6 +581,7 @@ class Sequencer:
             return Done(offset) if flight is None else await flight.answer
         if self.phase == "ended":
             return Failed(Problem.CLOSED, log=self._known.log)
+        # A partition that was split or merged accepts only what its open transactions need in order to finish.
         if self._known.partition.closed and not (origin.marker or self._accepted.is_open(origin)):
             raise RefusalError(
                 Problem.NOT_READY, "the partition closes as soon as no transaction is open"
@@ -538,6 +592,7 @@ class Sequencer:
             if request.is_next and error.problem is Problem.OUT_OF_ORDER:
                 await self.confirm_term()  # a successor may have the missing batch
             raise
+        # The producer may demand a particular offset for the batch.
         if request.at not in (None, self.next_offset):
             raise RefusalError(Problem.MISPLACED)
         flight = _Flight(self._number(request, times), Future(), self._meter.clock())
@@ -556,7 +611,10 @@ class Sequencer:
         return self._window.flights[-1].answer
 
     async def confirm_term(self, wait_ns: int = 0) -> None:
-        """Raise `RefusalError` unless Raft still commits for this sequencer."""
+        """Prove that this node still leads, by committing a checkpoint through Raft.
+
+        Raises `RefusalError` if the commit takes longer than both `wait_ns` and about `_CONFIRM_NS`.
+        """
         confirmed: Future[None] = Future()
 
         async def commit() -> None:
@@ -570,7 +628,12 @@ class Sequencer:
             raise RefusalError(Problem.NOT_READY, "the sequencer cannot confirm its term")
 
     def _number(self, request: Append, times: list[int]) -> Head:
-        """Make the head of the next batch. Raises `RefusalError` if the batch could not be stored now."""
+        """Build the head of the next batch, with its offset and its copyset. `times` has the time of each record.
+
+        Raises `RefusalError` if the disk is full, too many batches await their release or a checkpoint, or no
+        copyset has a write quorum of live nodes. In the last case, also try to move to a new epoch without the dead
+        nodes.
+        """
         flights = self._window.flights
         assert self.phase == "active"
         assert self._known.state.open_epoch is not None, "Raft has the epoch before its records"
@@ -604,10 +667,15 @@ class Sequencer:
         )
 
     async def _replicate(self, flight: _Flight, payload: Buffer) -> None:
-        """Send a batch to its copyset until it has its write quorum. A node that misses it repairs that later."""
+        """Send a batch to its copyset until W nodes have stored it, and then release all batches that are ready.
+
+        Each retry goes only to the live nodes that still lack the batch. If they are too few, try to move to a new
+        epoch. A node that misses the batch fetches it later through its own repair.
+        """
         request = Store(self._id, self.term, flight.head, payload)
         needed = self._state.epochs[-1].placement.replication.w
         lacking = set(flight.head.copyset)
+        # `copies.store` adds the nodes whose confirmation arrives after an attempt has timed out.
         late: set[int] = set()
         for timeout in growing_timeouts():
             nodes = lacking & self._host.liveness.up()
@@ -629,7 +697,10 @@ class Sequencer:
         self._release()
 
     def _avoid_dead_nodes(self) -> None:
-        """End the epoch if a new one on the working nodes could write. An epoch lasts at least half a second."""
+        """End the term if the working nodes can seal this epoch and write in a new one, which leaves dead nodes out.
+
+        Do nothing in the first half second of an epoch, so that elections do not follow each other without a pause.
+        """
         is_young = self._loop.now < self.began_ns["active"] + SECOND // 2
         if not is_young and self._can_renew():
             self._host.proposals.end_term(self._id, self.term)
@@ -637,9 +708,8 @@ class Sequencer:
     def _can_renew(self) -> bool:
         """Tell whether the working nodes can seal this epoch, and can write in the next one."""
         up = self._working_nodes()
-        return self._state.epochs[-1].placement.can_seal(up) and self._choose_placement(
-            up
-        ).can_write(up)
+        can_seal = self._state.epochs[-1].placement.can_seal(up)
+        return can_seal and self._choose_placement(up).can_write(up)
 
     def _release(self) -> None:
         """Release the oldest batches that have their write quorum, and answer their producers."""
@@ -674,7 +744,12 @@ class Sequencer:
             self._loop.spawn(self._commit(offset), self)
 
     async def search(self, total: Total, limit: int) -> int:
-        """Find the offset at which one of the `Totals` reaches `limit`. If nodes are down, the result may be too low."""
+        """Return the offset of the first batch at which a running total of the partition reaches `limit`.
+
+        `total` names a field of `Totals`, such as the cumulative size or the latest time. The live storage nodes
+        search their copies, one epoch after another. If nodes are down, the result may be too low. If the total has
+        not reached the limit, the result is `released`.
+        """
         offset = self._state.start
         released = self.released
         if getattr(self.totals, total) < limit:
@@ -693,6 +768,7 @@ def _totals_after(before: Totals, request: Append, times: list[int], wall_ms: in
     now_ms = max(before.appended_ms, wall_ms)
     # A record with time 0 counts with the time of its append.
     newest_ms = max(*times, 0 if all(times) else now_ms)
+    # `dated_ms` is the newest time of any record or marker. `Totals` stores it as its distance from `now_ms`.
     dated_ms = max(before.dated_ms, now_ms if request.origin.marker else newest_ms)
     return Totals(
         size=before.size + len(request.payload),
@@ -703,7 +779,10 @@ def _totals_after(before: Totals, request: Append, times: list[int], wall_ms: in
 
 
 def _times_of(request: Append) -> list[int]:
-    """Check a payload, so that no consumer fails on it. Return the times of its records."""
+    """Validate an append request, and return the time of each of its records. Raises `RefusalError`.
+
+    The whole payload is decoded here, so that no consumer can later fail on a malformed batch.
+    """
     if len(request.payload) > PAYLOAD_BYTES_MAX or crc32c(request.payload) != request.crc:
         raise RefusalError(Problem.BAD_REQUEST, "the payload is too large, or damaged")
     origin = request.origin
@@ -713,5 +792,6 @@ def _times_of(request: Append) -> list[int]:
         )
     try:
         return list(map(attrgetter("time_ms"), unpack_records(request.payload)))
+    # AttributeError means that a record is None, which only compaction may write.
     except (ValueError, AttributeError) as error:
         raise RefusalError(Problem.BAD_REQUEST, str(error)) from None

@@ -1,4 +1,8 @@
-"""Answers the requests of clients and of other nodes. Each request runs as one coroutine."""
+"""Answers the requests of clients and of other nodes. Each request runs as one coroutine.
+
+A partition's *sequencer* assigns its offsets, and an *epoch* is one term of a sequencer. Records below `released`
+are acknowledged, and below the *last stable offset* no transaction is open either. A *marker* ends a transaction.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,11 @@ class RequestServer:
         self._waiting_reads = 0
 
     async def serve(self, request: m.Request, respond: Callable[[m.Reply], None]) -> None:
-        """Execute a request, and call `respond` once. A refusal names the leader of the partition's group."""
+        """Execute a request, and call `respond` once with the reply.
+
+        A `RefusalError` becomes a `Failed` reply that names the leader of the partition's group, so the client can
+        go there.
+        """
         reply: m.Reply
         try:
             if isinstance(request, m.CountUnlisted):
@@ -72,7 +80,10 @@ class RequestServer:
     # ---- requests to the storage node -----------------------------------------------------
 
     async def _count_unlisted(self) -> m.Done:
-        """Count the stored partitions that the catalog does not list."""
+        """Count the partitions that this node stores but the catalog does not list.
+
+        If there seem to be any, first wait until this node's copy of the catalog is current, and then count again.
+        """
         if self._storage_node.unlisted():
             await self._host.confirm()  # this node's catalog may only be stale
         return m.Done(len(self._storage_node.unlisted()))
@@ -121,7 +132,12 @@ class RequestServer:
     # ---- requests to the sequencer --------------------------------------------------------
 
     async def _append(self, request: m.Append) -> m.Reply:
-        """Append a batch. If its acknowledgement promises durability, also wait for all unsynced batches."""
+        """Append a batch through the partition's sequencer, and return the reply for the producer.
+
+        Some released batches may not be durable yet, because nodes stored them with syncs turned off. Then sync
+        them before acknowledging, unless syncs are still off on this node and the batch is not part of a
+        transaction.
+        """
         sequencer = self._sequencers.get(request.partition)
         group = self._groups.of(request.partition)
         reply = await self._handovers.append(group, sequencer, request)
@@ -155,13 +171,19 @@ class RequestServer:
     async def _find_time(self, sequencer: Sequencer, request: m.FindTime) -> m.Done:
         """Return an offset before which all records are older than the requested time."""
         offset = await sequencer.search("time_ms", request.time_ms)
+        # "time_ms" covers only records, and "dated_ms" covers markers too.
         if request.with_markers:
             offset = min(offset, await sequencer.search("dated_ms", request.time_ms))
+        # A reader may learn an offset only when the records below it are durable.
         await sequencer.syncs.require(offset)
         return m.Done(offset)
 
     async def _end_epoch(self, sequencer: Sequencer, request: m.EndEpoch) -> m.Done:
-        """End the open epoch, or let its blocked recovery continue without the removed nodes."""
+        """Execute a client's request to end the open epoch.
+
+        With `request.drain`, first let the batches in flight finish. With `request.accept_loss`, a blocked recovery
+        may continue without the nodes that have left the cluster.
+        """
         if request.accept_loss:
             await self._host.confirm()  # a node that has just joined must not count as removed
         if request.drain:

@@ -134,9 +134,14 @@ class Dlog:
         return min(poll_at, self.loop.next_deadline) if self.loop.tasks else poll_at
 
     def turn(self, now: int) -> None:
-        """Follow what Raft has applied, run the coroutines, and send their proposals and messages."""
+        """Run one step of the distributed log, after Raft's own step.
+
+        Read the catalog if group 0 has advanced, update the partitions from their groups, run the coroutines that
+        are ready, and send what they have proposed and queued.
+        """
         self.loop.now = now
         catalog = self._catalog
+        # The catalog is read at intervals, but at once if a coroutine waits for it to become current.
         is_poll_due = now >= catalog.poll_at or (self.loop.tasks and self._barrier.is_awaited)
         if is_poll_due and catalog.applied != catalog.root.applier.index:
             catalog.poll_at = now + _CATALOG_POLL_NS
@@ -154,7 +159,11 @@ class Dlog:
         self._outbox.flush()
 
     def _follow_root(self) -> None:
-        """Read the members and the catalog from group 0. They may be stale: see `node.dlog.barrier`."""
+        """Read the members and the catalog from this node's copy of group 0 (the root group), and apply any change.
+
+        New members restart the repair, and the storage starts once there is a catalog or there are stored records.
+        The copy may be stale: see `node.dlog.barrier`.
+        """
         root = self._catalog.root
         if root.is_loading:
             return
@@ -180,13 +189,21 @@ class Dlog:
             sequencer.note_missed()
 
     def note_leaving(self, nodes: Nodes) -> None:
-        """Let the repair also ask these leaving nodes. They may have the copies of nodes that left earlier."""
+        """Record which nodes are leaving the cluster, and restart the repair if one of them is new.
+
+        The repair also asks these nodes for missing batches, because they may hold copies that they took over from
+        nodes that left earlier.
+        """
         if not set(nodes) <= set(self.leaving):
             self.leaving = nodes
             self._storage_node.restart_repair()
 
     def use_regions(self, hardware: Hardware) -> None:
-        """Spread new epochs over these regions, add the copies that stored records lack, and lengthen the timeouts."""
+        """Adopt new emulated hardware: the regions of the nodes, and the extra time that replies may take.
+
+        If the regions have changed, restart the repair so that stored records get copies in further regions, and
+        let each sequencer check whether a new epoch would spread its copies better.
+        """
         regions_before = self.regions
         self._hardware = hardware
         self.regions = hardware.regions_of(self.members)
@@ -230,6 +247,7 @@ class Dlog:
 
     def receive(self, parcel: Parcel) -> None:
         """Deliver the messages in a peer's parcel. A damaged message is dropped, and its sender tries again."""
+        # The parts alternate: each message is a header followed by its payload.
         for header, payload in zip(parcel.parts[::2], parcel.parts[1::2], strict=True):
             try:
                 number, message = m.decode(header, payload)
@@ -248,7 +266,10 @@ class Dlog:
             self.loop.spawn(self._server.serve(message, partial(self._send, sender, number)))
 
     def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
-        """Decode a client's request and begin to serve it. Raises `RequestError`."""
+        """Decode a client's request, and start a coroutine that serves it. If too many are running, answer BUSY.
+
+        Raises `RequestError` if the message is malformed, or is one that only nodes may send.
+        """
         try:
             number, request = m.decode(*parts)
         except ValueError as error:

@@ -6,6 +6,11 @@
 A start reads the heads into memory. A payload without a head is from a write that was never acknowledged.
 A later copy of a batch replaces an earlier one. Key compaction uses that, and so does `collect`, because a
 `wal.Log` frees only its oldest segments.
+
+A *head* is the metadata of a batch. An *epoch* is the Raft term of the *sequencer*, the node that assigned the
+batch's offsets. A *seal* is the lowest term whose writes this node still accepts. A *copy* is a batch as stored
+here; it is *dead* once it is deleted or replaced, and *live* until then. "Syncs are off" means that the log does
+not sync each write.
 """
 
 from __future__ import annotations
@@ -81,7 +86,11 @@ class Storage:
         *,
         is_held: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`disk` knows the free space. `wake` and `reached`: see `WalStore`. Raises CorruptLogError."""
+        """Index the batches and the seals of a log that was just opened. Raises CorruptLogError.
+
+        `disk` knows the free space. When writes finish, the log's thread calls `reached` with the durable position,
+        and then `wake` to request a turn. `is_held` tells whether a backup forbids the deletion of files.
+        """
         self.log, recovered = opened
         self.live_bytes = 0
         self.written_records = 0
@@ -133,10 +142,12 @@ class Storage:
             cast("Callable[[AppendHandle], None]", handle.context)(handle)
         if now >= self._check_at:
             self._check_at = now + _CHECK_NS
+            # Set aside room for `collect` to rewrite the live batches of the fullest segment.
             self._disk.working.moved_bytes = max(self._live_in.values(), default=0)
             self.log.look_at_disk(working_bytes=self._disk.working.total)
             if self.log.disk_full or self._disk.space.disk_full:
-                self.log.retry()  # which also gives up spare files
+                # Let the log try again to get space. That also deletes its spare files.
+                self.log.retry()
 
     # ---- writing --------------------------------------------------------------------------
 
@@ -149,6 +160,7 @@ class Storage:
             raise RefusalError(Problem.SEALED)
         head = request.head
         written = self._write_if_missing(Batch(head, request.payload), self._disk.space.free_bytes)
+        # `RecordLag` reads `awaited` to estimate how far this node's disk is behind.
         if not written.done:
             self.awaited[head.partition, head.epoch, head.offset] = head
         await written
@@ -164,8 +176,10 @@ class Storage:
         index = self._written_index
         if heads is not None and self._synced_index < index:
             found = (self._find(head.partition, head.epoch, head.offset) for head in heads)
+            # A batch ends with its head record, which follows the payload record at `base_index`.
             index = max((copy.payload.base_index + 1 for copy in found if copy), default=0)
         while self._synced_index < index:
+            # Concurrent callers share one flush.
             if self._flushed is None:
                 self._flushed = Future()
                 self.log.flush(partial(self._on_flushed, self._flushed))
@@ -182,7 +196,11 @@ class Storage:
         return self._write_if_missing(batch, self._disk.space.free_bytes - self._disk.working.total)
 
     def _write_if_missing(self, batch: Batch, free: int) -> Future[None]:
-        """Write a batch unless this node has it, or is writing it. Raises `RefusalError` without space or queue room."""
+        """Write a batch unless this node has it or is writing it. Return a future that is set once it is written.
+
+        Raises `RefusalError` if the disk is full, if the batch would take more than a quarter of the `free` bytes,
+        or if too many bytes are already waiting for the disk.
+        """
         head = batch.head
         queued = self.log.queued_bytes
         key = head.partition, head.epoch, head.offset
@@ -199,13 +217,18 @@ class Storage:
         return self.write(batch)
 
     def write(self, batch: Batch) -> Future[None]:
-        """Append a batch to the log, as a payload and a head. Once it is written, it replaces an earlier copy."""
+        """Append a batch to the log as two records, its payload and then its head.
+
+        Return a future that is set once both are written. From then on, the batch replaces any earlier copy of
+        itself.
+        """
         head = batch.head
         index = self._index + 1
         assert len(batch.payload) == head.size, "the receiver of a payload has checked it"
         self._index += 2
         written: Future[None] = Future()
         self._writing[head.partition, head.epoch, head.offset] = written
+        # Each record holds one entry. The term field tells them apart: the epoch for a payload, and 0 for a head.
         payload_header = RecordHeader(
             Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc
         )
@@ -228,6 +251,7 @@ class Storage:
         if handle.synced:
             self._synced_index = self._written_index
         self._add(_Copy(head, BatchRef(head.epoch, index, 1, head.size, handle.positions[0])))
+        # The batch may have been trimmed or excluded from the log while it was being written.
         self._prune(head.partition, head.epoch)
         written.set(None)
 
@@ -247,6 +271,7 @@ class Storage:
             await self._sealing[group]
         assert self.seals.get(group, 0) >= request.term, "a seal is never lowered"
         copies = self._copies_of(request.partition, request.epoch)
+        # The copies are sorted by offset. Take those that end after `request.start`.
         heads = [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
         await self.sync(heads)
         return Heads(heads)
@@ -287,7 +312,11 @@ class Storage:
         return Heads(heads, more=last > first + HEADS_MAX, trimmed_to=state.start)
 
     def search(self, span: Search) -> int:
-        """Return the end of the last local batch in a span whose total is below the limit; else the span's start."""
+        """Find by binary search where a running total of the partition, such as its size, reaches `span.limit`.
+
+        Return the end of this node's last batch in the span at which the total named `span.total` is still below
+        the limit. If there is none, return the span's start.
+        """
         copies = self._copies_of(span.partition, span.epoch)
         last = bisect_right(copies, span.end, key=_end)
         below = bisect_left(
@@ -316,7 +345,10 @@ class Storage:
         return Batch(copy.head, self.log.read(_BATCHES, copy.payload).body) if copy else None
 
     def newest_first(self, partition: int, epoch: int, end: int) -> Iterator[Head]:
-        """Yield the heads before `end`, newest first. Each step searches again, so batches may change meanwhile."""
+        """Yield the heads of an epoch's batches that end at or before `end`, newest first.
+
+        Each step looks the position up again, so the caller may rewrite or delete batches between two steps.
+        """
         while True:
             copies = self._copies_of(partition, epoch)
             count_below = bisect_right(copies, end, key=_end)
@@ -340,7 +372,11 @@ class Storage:
     # ---- forgetting -----------------------------------------------------------------------
 
     def follow(self, partition: int, state: PartitionState | None) -> None:
-        """Delete what a committed state trims or excludes. None: the log was removed."""
+        """Adopt a partition's newly committed state, and delete the copies that it makes obsolete.
+
+        These are the trimmed batches, and those beyond the end of a closed epoch. If `state` is None, the log was
+        removed, and all copies are deleted.
+        """
         self._states[partition] = state
         for epoch in list(self._copies.get(partition, ())):
             self._prune(partition, epoch)
@@ -351,6 +387,7 @@ class Storage:
             return
         state = self._states[partition]
         copies = self._copies_of(partition, epoch)
+        # `end` is None while the epoch is open. A removed log has no state, and keeps nothing.
         end = state.excluded_from(epoch) if state else 0
         if end is not None:
             self._drop(copies, slice(bisect_right(copies, end, key=_end), None))
@@ -396,6 +433,9 @@ class Storage:
 
         The log frees only its oldest segments. So while too many bytes are dead, this moves the oldest live
         batches to the end of the log.
+
+        Up to one segment more than the live bytes may stay dead, or less if the disk is nearly full. Nothing is
+        freed while a backup holds the files.
         """
         while True:
             if self._dead_bytes and self._is_held():
@@ -415,10 +455,15 @@ class Storage:
             await moved[-1]
 
     def _move_oldest(self) -> list[Future[None]]:
-        """Write some live batches of the oldest segment again, if there is space for all of them."""
+        """Rewrite some live batches of the oldest segment at the end of the log, so that the segment can be freed.
+
+        Return the futures of these writes. One call moves a limited amount, but at least one batch. If the disk
+        lacks room for all live batches of that segment, move nothing and report the problem.
+        """
         log = self.log
         oldest = self._on_disk[0].segment
         needed = self._live_in[oldest]
+        # Space that the log has already allocated is usable too, except for a quarter of its reserve.
         prepared = log.prepared_bytes - log.reserve_bytes // 4
         free = self._disk.space.free_bytes + prepared - log.queued_bytes
         if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
@@ -446,4 +491,5 @@ class Storage:
         assert min(self._dead_bytes, self.live_bytes) >= 0
         assert self._on_disk or not (self._dead_bytes or self.live_bytes), "every byte has a copy"
         if last is not None:
+            # Release up to the head record of the last dead copy, which follows its payload record.
             self.log.release(_BATCHES, last.payload.base_index + 1, 0)

@@ -1,4 +1,7 @@
-"""A node's role as a storage node: opens the storage when it is first needed, and maintains it."""
+"""A node's role as a storage node: opens the storage when it is first needed, and maintains it.
+
+The *cleaner* compacts logs by key and frees deleted batches. The *repair* fetches the copies that this node lacks.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,11 @@ class StorageNode:
             await self._host.loop.sleep(SECOND)
 
     def open(self) -> Storage:
-        """Return the storage, and create it if there is none. Raises `RefusalError` if the disk is too full."""
+        """Return the storage, and open or create it on first use. Raises `RefusalError` if the disk is too full.
+
+        A newly opened storage learns each partition's state, so that it deletes trimmed and removed records. The
+        repair starts then too.
+        """
         if self.storage is None:
             self.storage = self._open_storage()
             if self.storage is None:

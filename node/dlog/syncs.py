@@ -9,6 +9,9 @@ acknowledges a part of a transaction. A recovery ends the epoch at the first los
 syncs again, it acknowledges a batch only when all earlier ones are durable too.
 
 With syncs on, records are durable when they are released, and nothing happens here.
+
+The *sequencer* assigns a partition's offsets, and *releases* a batch when W storage nodes have confirmed it. Its
+term in that role is an *epoch*.
 """
 
 from __future__ import annotations
@@ -45,7 +48,8 @@ class Syncs:
         self._changed = Signal()
 
     def note_buffered(self, head: Head) -> None:
-        """Take note of a batch that is released without W durable copies."""
+        """Record that a batch was released without W durable copies, by adding it to the range that needs a sync."""
+        # If the range is empty, it begins with this batch.
         if self._start >= self._end:
             self._start = head.offset
         self._end = head.end
@@ -64,7 +68,10 @@ class Syncs:
         self._changed.fire()
 
     async def reach(self, offset: int, timeout: int | None = None) -> bool:
-        """Sync the released records below an offset. Return False after the timeout, or if the term ends."""
+        """Make the released records below `offset` durable, and return whether they are.
+
+        The result is False if the timeout passes or the term ends first.
+        """
         if not self.has(offset):
             self.request(offset)
             await self._host.loop.until(
@@ -83,7 +90,11 @@ class Syncs:
         self._changed.fire()
 
     async def run(self, epoch: Epoch, renew: Callable[[], None]) -> None:
-        """Sync the requested records forever. If copies are gone, `renew` the epoch: its recovery handles that."""
+        """Sync released records whenever `request` asks for it, and retry until the sync makes progress.
+
+        If a batch cannot get W durable copies and waiting cannot help, call `renew`, which tries to end the epoch.
+        The recovery of the epoch then copies the batch to other nodes, or ends the epoch before it.
+        """
         loop = self._host.loop
         while await loop.until(lambda: not self.has(self._wanted), self._changed):
             for attempt, timeout in enumerate(growing_timeouts()):
@@ -95,14 +106,19 @@ class Syncs:
                 if attempt:  # at first, a copy may still be on its way
                     reason = f"no sync on {names(silent)}" if silent else "they were lost"
                     self.problem = f"offset {start} lacks durable copies ({reason})"
-                    if silent.isdisjoint(up):
+                    # All nodes have answered, or every silent node is down.
+                    waiting_cannot_help = silent.isdisjoint(up)
+                    if waiting_cannot_help:
                         renew()
                 await loop.sleep(timeout // 16)
             self.problem = ""
             self._changed.fire()
 
     async def _sync(self, epoch: Epoch, timeout: int) -> set[int]:
-        """Ask the nodes to sync, and advance past the batches that W of them confirm. Return the silent nodes."""
+        """Ask the epoch's live nodes to sync the batches that may not be durable. Return the nodes that did not answer.
+
+        Move `_start` past the leading batches that at least W nodes have confirmed.
+        """
         nodes = set(epoch.placement.nodes)
         needed = epoch.placement.replication.w
         span = Sync(self._id, epoch.number, self._start, self._end)

@@ -14,6 +14,10 @@ When a partition has made no progress for a while, its node asks every node for 
 
 A preferred node that has handed over for this reason gets its group back only when it reaches as much as the leader.
 Nothing here is needed for safety.
+
+A *sequencer* assigns a partition's offsets on the leader of its Raft group, and an *epoch* is one term of it. To
+*seal* an epoch is to make enough storage nodes refuse its writes. A `Reach` is the result of one node's probe, and
+its `storing` lists the nodes that succeeded. An *obstacle* is a group together with the point at which it waits.
 """
 
 from __future__ import annotations
@@ -67,9 +71,14 @@ class Watchdog:
         self._loop.spawn(self._run())
 
     async def reach(self, request: Canvass) -> Reach:
-        """Answer a `Canvass`: find out which storage nodes and groups this node could use as a sequencer."""
+        """Find out what this node could use as a sequencer, within about `request.wait_ns`.
+
+        The result names the nodes that pass a probe, whether this node could confirm that its copy of group 0 is
+        current, and the Raft groups in which it lags.
+        """
         loop = self._loop
         began = self._loop.now
+        # The confirmation may hang while group 0 is unreachable, so concurrent and later calls share one attempt.
         if self._confirming is None or self._confirming.done:
             self._confirming = Future()
             loop.spawn(self._confirm(self._confirming))
@@ -81,16 +90,17 @@ class Watchdog:
         return Reach(tuple(sorted(stored)), confirmed.done, tuple(lagging))
 
     async def _confirm(self, confirmed: Future[None]) -> None:
-        """Pass the read barrier, and then set `confirmed`."""
+        """Wait until this node's copy of group 0 is confirmed as current, and then set `confirmed`."""
         await self._host.confirm()
         confirmed.set(None)
 
     # ---- finding what is stuck ------------------------------------------------------------
 
     async def _run(self) -> None:
-        """Check for stuck partitions forever.
+        """Periodically try to free stuck groups, and check whether unfit preferred nodes have recovered.
 
-        Probes that do not help become rarer and get longer timeouts, because all disks may just be slow.
+        While groups stay stuck, the probes become rarer and get longer timeouts, because all disks may just be
+        slow.
         """
         loop = self._loop
         timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
@@ -124,13 +134,19 @@ class Watchdog:
                 (group, (group.core.term, self._root.applied)) for group in self._led_groups()
             )
         for partition, sequencer in self._sequencers.items():
+            # Waiting for a parent partition to end is normal, unless this node lags in a group and may miss that
+            # end.
             if sequencer.awaits_parent and not any(map(_lags, self._raft.groups.values())):
                 continue
             if (place := sequencer.waits_at) is not None:
                 yield self._groups.of(partition), (sequencer, place)
 
     def _stuck_groups(self) -> list[GroupRuntime]:
-        """Update the obstacles, and return the led groups in which one has lasted for two probe timeouts."""
+        """Return the groups that this node leads, and that have waited at the same point for two probe timeouts.
+
+        This also updates when each obstacle was first seen. Groups whose timers are suspended (`is_held`) are left
+        out.
+        """
         now = self._loop.now
         self._since = {obstacle: self._since.get(obstacle, now) for obstacle in self._obstacles()}
         limit = now - 2 * self._liveness.probe_timeout_ns - self._loop.slack_ns
@@ -172,9 +188,11 @@ class Watchdog:
             self._host.proposals.hand_over(group, best_node)
 
     def _try_new_epoch(self, group: GroupRuntime, own: Reach) -> bool:
-        """End the group's term if that replaces a failed storage node. Return whether it did.
+        """End the group's term if a new epoch would free a stuck partition from a failed node. Return whether it did.
 
-        The term covers all partitions of the group. So it stays if a working partition could not reopen.
+        `own` is the result of this node's probe. This node must itself be able to store, and have a current
+        catalog. A new term restarts all partitions of the group, so keep the term if a partition that works now
+        could not open a new epoch.
         """
         host = self._host
         storing = set(own.storing)
@@ -190,6 +208,7 @@ class Watchdog:
                     return False
             elif sequencer.is_ready and not works:
                 kept = self._placement(known, host.node, storing).nodes
+                # A new epoch helps only if it drops a current node that has failed the probe.
                 if set(sequencer.nodes) - storing - set(kept):
                     renewed = known.partition.id
         if renewed is not None:
@@ -197,7 +216,11 @@ class Watchdog:
         return renewed is not None
 
     async def _recheck_preferred(self) -> None:
-        """Let a preferred node that was unfit get its group back, once it is as fit as this node."""
+        """Probe again on behalf of the groups whose preferred leader gave them up because it could not serve them.
+
+        Clear a group's `is_preferred_unfit` once every preferred node that answers is as fit as this node. The
+        group's policy may then hand the leadership back.
+        """
         groups = [group for group in self._led_groups() if group.policy.is_preferred_unfit]
         preferred = {node for group in groups for node in group.policy.preferred_nodes}
         if preferred.isdisjoint(self._liveness.up()):
@@ -228,11 +251,16 @@ class Watchdog:
         ]
 
     def _fitness(self, group: GroupRuntime, node: int, reaches: Mapping[int, Reach]) -> Fitness:
-        """Rate a node as the leader of a group, by the results of a canvass."""
+        """Rate `node` as the leader of a group, given the probe results of all nodes in `reaches`.
+
+        The rating covers whether its own disk works, how many of the group's partitions it could serve, and whether
+        it is current in group 0 and in the groups of the parent partitions.
+        """
         reach = reaches[node]
         partitions = self._partitions(group)
 
         def served(storing: set[int]) -> int:
+            """Count the group's partitions that `node` could serve with only these storage nodes."""
             return sum(
                 self._could_open(known, node, storing)
                 or (node == self._host.node and self._still_works(known, storing))
@@ -246,6 +274,7 @@ class Watchdog:
         }
         return Fitness(
             has_disk=node in reach.storing,
+            # The most that it could serve with one majority whose nodes all reach each other.
             promised=max(map(served, cores_of(node, reaches, group.core.membership)), default=0),
             served=served(set(reach.storing)),
             has_catalog=reach.has_catalog,
@@ -257,6 +286,7 @@ class Watchdog:
         epoch = known.state.open_epoch
         if epoch is not None and not epoch.placement.can_seal(storing):
             return False
+        # A partition that was split or merged only has to end, so it needs no new write quorum.
         return known.partition.closed or self._placement(known, node, storing).can_write(storing)
 
     def _placement(self, known: Known, node: int, storing: set[int]) -> Placement:

@@ -88,7 +88,10 @@ class Hardware:
     def _of[Device: (Disk, Card)](
         self, node: int, devices: Mapping[str, Device], unlimited: Device
     ) -> Device:
-        """Return a node's device by the most specific selector: the node, then its region, then all."""
+        """Return a node's device by the most specific selector: the node, then its region, then all.
+
+        If no selector matches, return `unlimited`, the device without any limit.
+        """
         for selector in (f"n{node}", REGION + self.region(node), ALL):
             if selector in devices:
                 return devices[selector]

@@ -7,6 +7,9 @@
     client_region  eu
 
 Every number needs its unit. Every mistake is a ValueError that begins with the name of the setting.
+
+Semicolons separate *clauses*. The *selector* before a clause's "=" names the node or the region to which it
+applies; a clause without one applies to all nodes.
 """
 
 from __future__ import annotations
@@ -87,7 +90,10 @@ def read_hardware(
 
 
 def seats_of(counts: Mapping[str, int | None]) -> tuple[str, ...]:
-    """Return the regions of n1, n2 and so on (`Hardware.seats`). A region without a count gets one node."""
+    """Expand the node count of each region into the regions of n1, n2 and so on (`Hardware.seats`).
+
+    For example, {"us": 2, "eu": 1} gives ("us", "us", "eu"). A region whose count is None appears once.
+    """
     seats: list[str] = []
     for region, count in counts.items():
         seats += [region] * (1 if count is None else count)
@@ -95,7 +101,10 @@ def seats_of(counts: Mapping[str, int | None]) -> tuple[str, ...]:
 
 
 def split_clauses(text: str) -> dict[str, str]:
-    """Split "A;n3=B" into its values by selector. The one without a selector is that of `ALL`."""
+    """Split a setting into its values by selector: "A;n3=B" gives {"all": "A", "n3": "B"}.
+
+    Raises ValueError if a clause is incomplete or a selector appears twice.
+    """
     clauses: dict[str, str] = {}
     for clause in filter(str.strip, _bounded(text).split(";")):
         selector, sign, value = (part.strip() for part in clause.rpartition("="))
@@ -109,7 +118,11 @@ def split_clauses(text: str) -> dict[str, str]:
 
 
 def join_clauses(clauses: Mapping[str, str]) -> str:
-    """Undo `split_clauses`. The result is empty, or begins with the value of `ALL`."""
+    """Join values by selector into a setting: {"all": "A", "n3": "B"} gives "A;n3=B".
+
+    The value for all nodes comes first. If there is none, "none" takes its place before other clauses, and without
+    other clauses the result is empty.
+    """
     general = clauses[ALL] if _is_given(clauses.get(ALL, "")) else ""
     others = [f"{selector}={value}" for selector, value in clauses.items() if selector != ALL]
     return ";".join([general or NONE, *others]) if others else general
@@ -121,7 +134,10 @@ def with_rate_units(text: str) -> str:
 
 
 def region_hint(name: str, regions: Iterable[str]) -> str:
-    """Return " (did you mean 'asia'?)" if a name is close to that of another or a known region, or else ""."""
+    """Return a hint such as " (did you mean 'asia'?)" if `name` looks like a misspelt region; otherwise "".
+
+    The name is compared with `regions` and the built-in regions. A built-in name is never taken for a typo.
+    """
     import difflib
 
     near = difflib.get_close_matches(name, sorted({*regions, *KNOWN_REGIONS} - {name}), 1)
@@ -129,7 +145,10 @@ def region_hint(name: str, regions: Iterable[str]) -> str:
 
 
 def read_disk(text: str) -> Disk:
-    """Read a rate, operations per second and the time of a sync. Each is optional, and has its unit."""
+    """Parse a disk such as "10MB/s,500iops,2ms": its throughput, operations per second and sync time.
+
+    Each part is optional, and its unit tells which one it is. Raises ValueError.
+    """
     found: dict[str, int] = {}
     for word in _words(text):
         if word.lower().endswith("iops"):
@@ -185,6 +204,7 @@ def read_regions(text: str) -> tuple[dict[str, int | None], dict[int, str]]:
         raise ValueError("give the number of nodes for every region, or for none")
     if len(counts) > REGIONS_MAX:
         raise ValueError(f"there can be at most {REGIONS_MAX}")
+    # Refuse a setting whose counts are all 0, or that places single nodes without listing any region.
     if (counts or clauses) and all(count == 0 for count in counts.values()):
         raise ValueError("name the regions of all nodes first, as in us:2,eu:1")
     for selector in clauses:
@@ -271,7 +291,11 @@ def _check_region(name: str, regions: tuple[str, ...]) -> None:
 
 
 def _read_rate(word: str, example: str) -> int:
-    """Return bytes per second. `Mb` and `mb` are bits to some people and bytes to others, so they are refused."""
+    """Parse a rate such as "2MB/s" or "100Mbit/s" into bytes per second.
+
+    Raises ValueError if the rate is out of range or its unit is unclear; that message shows `example`. "Mb" and
+    "mb" are unclear, because they mean bits to some people and bytes to others.
+    """
     if len(word) > 32 or not (found := _RATE.fullmatch(word)):
         raise ValueError(
             f"{reprlib.repr(word)} has no clear unit; write it as {example}. MB/s counts bytes, and Mbit/s bits"

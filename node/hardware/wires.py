@@ -7,6 +7,11 @@ message therefore does not depend on its size.
 
 A receiver learns of a message only when its last byte has left the sender. Real packets would have arrived all the
 while. So a message may use the time in which the receiving NIC was idle since its first byte left.
+
+A message first *waits* in its connection's queue until its last byte has *passed* the NIC. It is then *in flight*
+for the time that the distance takes. Only the first message of each queue is being sent, and its *mark* is the
+value of `_share` at which it is complete. `_device.free_ns` is the time up to which the NIC's work is accounted
+for.
 """
 
 from __future__ import annotations
@@ -96,9 +101,14 @@ class SharedWire[T]:
         self._rate = rate
 
     def put(self, transfer: Transfer[T], now: int, ahead_ns: int = 0) -> bool:
-        """Queue a message whose first byte came `ahead_ns` ago. Return False if too much waits."""
+        """Queue a message on its connection. Return False if the wire or the connection has reached its memory limit.
+
+        On a receiving NIC, `ahead_ns` says how long ago the message's first byte would have arrived. If the
+        connection has nothing else waiting, the message may use the time in which the NIC was idle since then.
+        """
         self._advance(now)
         queue = self._queues.get(transfer.connection)
+        # A connection with nothing waiting gets extra room, so that a flood cannot shut out heartbeats.
         bytes_max = WAITING_BYTES_MAX if queue else WAITING_BYTES_MAX + _SMALL_BYTES_MAX
         if self._bytes >= bytes_max:
             return False
@@ -119,14 +129,16 @@ class SharedWire[T]:
         return True
 
     def due(self, now: int) -> list[Transfer[T]]:
-        """Remove and return the messages that have arrived."""
+        """Advance the wire to `now`, and remove and return the messages that have arrived at the receiver."""
         self._advance(now, EARLY_NS)
         arrived = []
         while self._flying and self._flying[0][0] <= now:
             at_ns, _, transfer = heapq.heappop(self._flying)
+            # Forget the connection's latest arrival time once it has been reached.
             if self._lands_ns.get(transfer.connection) == at_ns:
                 del self._lands_ns[transfer.connection]
             self._bytes -= transfer.size + _MESSAGE_BYTES
+            # For the statistics, record the emulated delay and how much later than planned the delivery is.
             if transfer.asked_ns < now:
                 self._device.delivered(
                     transfer.asked_ns, transfer.last_ns + transfer.distance_ns, now
@@ -135,8 +147,9 @@ class SharedWire[T]:
         return arrived
 
     def hurry(self, now: int) -> None:
-        """Remove the limit, and make all messages due."""
+        """Remove the rate limit, and let all waiting and in-flight messages arrive at `now`, in their order."""
         self.set_rate(0, now)
+        # IDLE serves as an endless time here, so every waiting message passes the NIC.
         self._advance(now, IDLE)
         self._flying = [
             (now, next(self._order), transfer) for _, _, transfer in sorted(self._flying)
@@ -190,7 +203,10 @@ class SharedWire[T]:
         return self._device.use(now)
 
     def _first_done_ns(self) -> int:
-        """Return when the next message will have passed the NIC. Until then, every waiting connection sends as much."""
+        """Return when the next message will have passed the NIC.
+
+        The connections share the NIC equally, so each of them sends as many bytes as that message still lacks.
+        """
         mark, _, _ = self._marks[0]
         total_bytes = (mark - self._share) * len(self._marks)
         return self._device.free_ns + transfer_ns(total_bytes, self._rate)
@@ -202,7 +218,10 @@ class SharedWire[T]:
         heapq.heappush(self._marks, (mark, next(self._order), transfer.connection))
 
     def _advance(self, now: int, early_ns: int = 0) -> None:
-        """Let the NIC send until `now`. It also completes the messages that would end within `early_ns` after that."""
+        """Let the NIC send until `now`. It also completes the messages that would end within `early_ns` after that.
+
+        Each completed message goes in flight, and the next one of its connection begins.
+        """
         while self._marks and self._first_done_ns() <= now + early_ns:
             mark, _, connection = self._marks[0]
             self._serve(mark - self._share)
@@ -232,6 +251,7 @@ class SharedWire[T]:
         """Put a message that has passed the NIC in flight, until it has travelled its distance."""
         self._dequeued(transfer)
         transfer.last_ns = self._device.free_ns
+        # Without a distance, the message is due slightly early, to offset epoll's rounding up of waits.
         at_ns = transfer.last_ns + (transfer.distance_ns or -EARLY_NS)
         # If the distance has shrunk, the message must still not overtake an earlier one of its connection.
         at_ns = max(at_ns, self._lands_ns.get(transfer.connection, at_ns))
@@ -239,9 +259,10 @@ class SharedWire[T]:
         heapq.heappush(self._flying, (at_ns, next(self._order), transfer))
 
     def _fill_gaps(self, size: int, since_ns: int) -> int:
-        """Let a message use the NIC's idle periods after `since_ns`, the newest first.
+        """Count a message as partly sent during the NIC's idle periods after `since_ns`, the newest period first.
 
-        Return how many of its `size` bytes have passed in them.
+        The idle time that the message uses is removed from `_gaps`. Return how many of its `size` bytes fit into
+        it.
         """
         needed_ns = transfer_ns(size, self._rate)
         found_ns = 0

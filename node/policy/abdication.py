@@ -28,7 +28,11 @@ end in the same way, before a request completes."""
 
 
 def check(state: PolicyState, now: int) -> None:
-    """Let the leader fall silent if it has blocked the others for enough quorum checks. Call this before each check."""
+    """Let the leader fall silent once it has been in the others' way for enough quorum checks in a row.
+
+    Each further silence needs more checks (`_PAUSES`). Call this before each quorum check, the leader's periodic
+    test of whether it still hears a majority.
+    """
     core = state.core
     tenure = state.tenure
     if not _is_in_the_way(state, now):
@@ -63,11 +67,13 @@ def _is_in_the_way(state: PolicyState, now: int) -> bool:
     core = state.core
     tenure = state.tenure
     membership = core.membership
+    # These followers have not answered since a quorum check, or are not receiving our entries.
     unreached = {
         node
         for node, progress in tenure.leadership.progress.items()
         if progress.silent_checks or not progress.is_fed
     }
+    # Without pre-vote, a silence would cost a term even if the others cannot elect a leader.
     if not unreached or not core.config.pre_vote:
         return False
     if not is_quorum(membership, {core.config.node, *tenure.peers} - unreached):
@@ -78,6 +84,8 @@ def _is_in_the_way(state: PolicyState, now: int) -> bool:
         return False  # the reachable followers can commit without our disk
     if not is_quorum(membership, writable | unreached):
         return False  # the other nodes could not commit without us either
+    # The others might commit without us. We are in their way if our own disk is full or stalled, or if we and our
+    # working followers are not a quorum.
     if core.disk_full or tenure.leadership.stalled_at(now - STUCK_CHECKS * core.timeouts.high):
         return True
     return not is_quorum(membership, {*working, core.config.node})

@@ -24,7 +24,10 @@ def check(state: PolicyState, now: int) -> None:
 
 
 def _compare_space(state: PolicyState, now: int) -> None:
-    """Track since when our disk is full while a quorum of the followers has space."""
+    """Record in `only_full_at` since when our disk has been full while a quorum of the followers has space.
+
+    The value is FOREVER while that is not the case.
+    """
     core = state.core
     tenure = state.tenure
     if core.disk_full and is_quorum(core.membership, _voters_with_space(state)):
@@ -34,10 +37,15 @@ def _compare_space(state: PolicyState, now: int) -> None:
 
 
 def _compare_speed(state: PolicyState, now: int) -> None:
-    """Set `level_at` to now, unless a quorum of the followers has stored what our disk still lacks."""
+    """Record in `level_at` that our disk keeps up, unless a quorum of the followers is ahead of it.
+
+    A follower is ahead if it has stored entries that our disk has not synced yet. If our disk has stalled and no
+    quorum is ahead, the disks have stalled together; count each such stall once in `shared_stalls`.
+    """
     core = state.core
     leadership = state.tenure.leadership
     stalled_index = leadership.stalled_at(now - core.timeouts.high)
+    # The index that a follower must have stored to be ahead. None can be while our disk has synced everything.
     wanted = FOREVER
     if leadership.unsynced:
         wanted, oldest_asked_at = leadership.unsynced[0]

@@ -40,7 +40,7 @@ _RANKS: Final[dict[Reason | None, int]] = {rule.reason: rank for rank, rule in e
 
 
 def decide(state: PolicyState, now: int) -> None:
-    """End a transfer that has failed. Then, unless one is running, follow the first rule that holds."""
+    """Cancel a failed transfer. Then, unless one is still running, act on the first of `RULES` that applies."""
     failed = _end_failed(state, now)
     if state.core.hands_over:
         return
@@ -61,6 +61,8 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
     next_leader = rule.next_leader(state, now)
     if next_leader is None:
         return False
+    # This leader must leave. It steps down without a transfer if there is no successor, a transfer to that
+    # successor has failed before, or the rule allows only one timeout and that has just happened.
     if rule.resigns != "never":
         peer = state.tenure.peers.get(next_leader)
         has_timed_out = failed is rule.reason and rule.resigns == "after a timeout"
@@ -81,8 +83,11 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
 def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
     """Begin a transfer to `target`, or return why not. Unless the reason is `URGENT`, the target must have caught up."""
     core = state.core
+    # An urgent transfer skips the check of the lag. If this node does not lead, the core returns the refusal.
     if core.leadership is None or reason in URGENT:
         return _transfer(state, target, reason, now)
+    # The user has asked for the node that already leads. Remember that choice, so that `--preferred-leader` does not
+    # take over under load.
     if target == core.config.node and reason is Reason.REQUEST:
         state.tenure.is_requested = True
     peer = state.tenure.peers.get(target) if target in core.membership.voters else None
@@ -97,7 +102,11 @@ def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> Trans
 def _transfer(
     state: PolicyState, target: NodeId, reason: Reason, now: int
 ) -> TransferRefusal | None:
-    """Ask the core for a transfer. If a new one begins, record the times that `deadline_of` allows for it."""
+    """Ask the Raft core to transfer the leadership, and return its refusal, if any.
+
+    If that starts a new transfer, record the current election timeout and the target's lag. `deadline_of` computes
+    the transfer's deadline from them.
+    """
     before = state.core.leadership and state.core.leadership.transfer
     refusal = state.core.transfer(target, reason, now)
     if refusal is None and state.tenure.leadership.transfer is not before:
@@ -107,10 +116,11 @@ def _transfer(
 
 
 def deadline_of(state: PolicyState, transfer: Transfer) -> int:
-    """Return when the leader gives a transfer up.
+    """Return the time at which the leader gives up a leadership transfer.
 
-    Unless the transfer is urgent, the deadline moves on while earlier writes make progress. That costs
-    nothing, because new writes would wait behind those even without a transfer.
+    An urgent transfer gets one election timeout. Any other also gets the time that the target needs to catch up,
+    counted from the last progress of the earlier writes. Waiting for those costs nothing, because new writes would
+    queue behind them even without a transfer.
     """
     timeout_ns, lag_ns = state.tenure.peers[transfer.target].transfer_times
     timeout_ns = max(timeout_ns, state.core.timeouts.high)
@@ -124,6 +134,9 @@ def _end_failed(state: PolicyState, now: int) -> Reason | None:
     """Cancel the running transfer if it has timed out or its target has declined, so that writes resume.
 
     Return the transfer's reason if it has timed out; else None.
+
+    The failure is counted against the target. If the attempt was harmless, the backoff before the next one is
+    shortened.
     """
     core = state.core
     transfer = state.tenure.leadership.transfer
@@ -154,6 +167,7 @@ def accepts(state: PolicyState, message: TimeoutNow, now: int) -> bool:
     reason = reason_of(message.reason)
     if message.term != state.core.term:
         return True  # the core ignores it
+    # A preferred leader hands over because it cannot serve. Remember that, so that we do not hand straight back.
     if reason is Reason.UNFIT and message.sender in state.preferred_nodes:
         state.is_preferred_unfit = True
     is_accepted = reason in URGENT or state.own_lags.worst(now).can_lead

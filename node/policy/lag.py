@@ -1,4 +1,9 @@
-"""Feeds `readiness` from the state of a group, once per heartbeat."""
+"""Feeds `readiness` from the state of a group, once per heartbeat.
+
+A node's *lag* is the estimated time that it needs to store and apply the committed entries. A `StageMeter`
+estimates it for one of these two stages. `OwnLags` collects the excessive lags of one node across all its Raft
+groups.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +14,10 @@ from node.raft.types import FOREVER, Index
 
 
 def report(state: PolicyState, commit: Index, now: int) -> None:
-    """Estimate a follower's own lag for the leader's `commit`, and put it into the replies to heartbeats."""
+    """As a follower, estimate how long we need to apply the log up to the leader's `commit`, and tell the core.
+
+    The core sends that lag with its heartbeat replies. A lag of at most one heartbeat interval is reported as 0.
+    """
     core = state.core
     # Each read causes a heartbeat, so a follower that lacks nothing skips the estimate.
     has_everything = state.applied >= commit and core.durable_index >= commit
@@ -42,12 +50,16 @@ def _apply_ns(state: PolicyState, commit: int, now: int) -> int:
 
 
 def _measure_own(state: PolicyState, commit: int, now: int) -> int:
-    """Update a follower's entry in `OwnLags`, and return its time to apply."""
+    """As a follower, estimate the times to store and to apply the log up to `commit`. Return the time to apply.
+
+    Also record a lag in `OwnLags`: the time to store if that exceeds the limit, and otherwise the time to apply.
+    """
     core = state.core
     limit_ns = lag_limit_ns(core.timeouts.low)
     apply_ns = _apply_ns(state, commit, now)
     store_ns = state.storing.estimate(core.durable_index, commit, now, limit_ns)
     if store_ns > limit_ns:
+        # If we have received entries that are not durable yet, the disk is slow. Otherwise they have not arrived.
         cause: LagCause = "disk" if core.durable_index < core.log.last_index else "network"
         state.own_lags.note(core.config.group, store_ns, cause, now, limit_ns)
     else:
@@ -56,7 +68,10 @@ def _measure_own(state: PolicyState, commit: int, now: int) -> int:
 
 
 def measure(state: PolicyState, now: int) -> None:
-    """As the leader, update the readiness of every member, including our own."""
+    """As the leader, estimate the lag of every member including ourselves, and update its `Readiness`.
+
+    A follower's time to store comes from its acknowledgements, and its time to apply from its own report.
+    """
     core = state.core
     log = core.log
     committed_bytes = log.bytes_up_to(core.commit)

@@ -13,13 +13,15 @@ from node.raft.types import Membership, NodeId
 def change(
     state: PolicyState, wanted: Membership, silent: Collection[int] = (), down: Collection[int] = ()
 ) -> None:
-    """As an awake leader, begin a change. The caller repeats this until the membership is `wanted`.
+    """As the leader, begin to change the membership to `wanted`. The caller repeats this until the change is done.
 
-    Nothing begins if too many of the wanted voters are `silent`. Those that are `down` are dead or frozen; a node
-    cannot tell that from a cut link.
+    The group must not be quiescent. If the wanted voters lack a quorum without the `silent` nodes, the change only
+    counts as waiting. `down` are the nodes known to be dead or frozen, which a node cannot tell from a cut link by
+    itself. If a quorum remains without those, another leader may succeed, and `wanted_may_run` records that.
     """
     voters = set(wanted.voters)
     present = state.core.membership
+    # The target of the change that has already begun, if any. `incoming` lists its voters.
     under_way = Membership(present.incoming, permanent_learners=present.permanent_learners)
     state.wanted_may_run = is_quorum(wanted, voters.difference(down))
     if not is_quorum(wanted, voters.difference(silent)):
@@ -29,7 +31,11 @@ def change(
 
 
 def promote(state: PolicyState) -> None:
-    """Give the learners their votes when they would not delay commits (thesis §4.2.1). The lags must be fresh."""
+    """Continue a membership change once all its learners work and have caught up, by making them voters.
+
+    Promoting them earlier would delay commits (thesis §4.2.1). Call this after `lag.measure`, so that the lags are
+    fresh.
+    """
     present = state.core.membership
     if present.incoming:
         peers = state.tenure.peers

@@ -1,4 +1,8 @@
-"""The entry points of a policy. The runtime calls them in the place of the core's methods of the same names."""
+"""The entry points of a policy. The runtime calls them in the place of the core's methods of the same names.
+
+The *core* is the Raft protocol itself. The *policy* adds the optional decisions, such as when to hand the
+leadership over. A *quiescent* group is idle, and has stopped its heartbeats.
+"""
 
 from __future__ import annotations
 
@@ -30,17 +34,19 @@ class Policy(PolicyState):
         elif type(message) is Vote and message.transfer and message.term > self.core.term:
             handover.note_attempt(self, message.sender, now)
         self.core.step(message, now)
+        # A reply that reports a lag during a transfer may mean that the target has declined, so check at once.
         if type(message) is HeartbeatReply and message.apply_ms and self.core.hands_over:
             handover.decide(self, now)
 
     def tick(self, now: int) -> None:
-        """Handle the timers that are due."""
+        """Handle the timers that are due. On a leader, run the policy's checks before the core acts on each timer."""
         core = self.core
         leadership = core.leadership
         if leadership is None:
             if now >= core.election_timer.at:
                 core.tick(now)
             return
+        # A quiescent group has no timers, and those of a held group are suspended.
         if now < core.timer_at or core.quiescent or core.is_held:
             return
         if now >= leadership.quorum_check.at:
@@ -96,11 +102,13 @@ class Policy(PolicyState):
         tenure = self.tenure
         lag.measure(self, now)
         disk.check(self, now)
+        # Shorten the backoff before a handover to the preferred node, if its last term did not end by a failure.
         preference.forgive(self, now)
         members.promote(self)
         if abdication.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:
             core.wake(now)  # a quiescent leader has no heartbeats at which to check again
         handover.decide(self, now)
+        # A membership change that still lacks its quorum sets this again when it is retried.
         tenure.has_waiting_change = False
 
     def _while_quiescent(self, now: int) -> None:

@@ -1,4 +1,8 @@
-"""When the leadership returns to a preferred node (`handover.RULES`)."""
+"""When the leadership returns to a preferred node (`handover.RULES`).
+
+A group is *quiescent* when it is idle and has stopped its heartbeats; otherwise it is *under load*. The *backoff*
+is the growing delay between attempts to hand the leadership to a preferred node.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +28,11 @@ def preferred_node(group: int, voters: Collection[int], chosen: int) -> NodeId:
 
 
 def next_leader(state: PolicyState, now: int) -> NodeId | None:
-    """Return the preferred node that should take over now; NO_NODE if none is ready; None if we should keep leading.
+    """Return the preferred node that should take over the leadership now.
 
-    Under load, a node must have been ready for `transfer_ns`. So one that keeps failing costs no pause.
+    Return None if no handover is wanted, and NO_NODE if one is wanted but no preferred node is ready. Under load, a
+    node must have been ready for `transfer_ns`, so that one which keeps failing does not pause writes again and
+    again. Among the ready nodes, the one with the fewest failed transfers wins.
     """
     core = state.core
     may_move = core.quiescent or _moves_under_load(state)
@@ -47,7 +53,11 @@ def next_leader(state: PolicyState, now: int) -> NodeId | None:
 
 
 def _moves_under_load(state: PolicyState) -> bool:
-    """Tell whether the leader may hand over to a preferred node although the group is not quiescent."""
+    """Tell whether the leader may hand over to a preferred node although the group is not quiescent.
+
+    It may if the user has chosen the leader nodes, handovers are not turned off, and no joint membership is in
+    force.
+    """
     config = state.config
     if not config.leader_nodes or config.keeps_leader or state.core.membership.outgoing:
         return False
@@ -66,7 +76,12 @@ def _idles_without_quiescence(state: PolicyState) -> bool:
 
 
 def _is_fit(state: PolicyState, node: NodeId, now: int) -> bool:
-    """Tell whether a node has caught up, and is unlikely to give the group back because of its disk."""
+    """Tell whether a node has caught up, has disk space, and is unlikely to give the group back for a slow disk.
+
+    A node counts as slow if its latest writes were slow, or if it gave up the previous term because of its disk and
+    has not proved its recovery. A slow node is unfit only during the first `_SLOW_UNITS` × `transfer_ns` of our
+    term.
+    """
     core = state.core
     peer = state.tenure.peers[node]
     gave_up_for_disk = core.cause.reason is Reason.DISK and core.cause.leader == node
@@ -81,7 +96,11 @@ def _is_fit(state: PolicyState, node: NodeId, now: int) -> bool:
 
 
 def forgive(state: PolicyState, now: int) -> None:
-    """End the backoff if the preferred node has led, and then has vanished or given the group up on purpose."""
+    """Reset the backoff if the preferred node did take over, and lost the leadership for a harmless reason.
+
+    The backoff protects against a node that keeps failing as the leader. It is not needed if that node has simply
+    gone away, or gave the group up on purpose. The next handover then waits only the minimum time, `transfer_ns`.
+    """
     core = state.core
     cause = core.cause  # why the previous leader stopped leading
     backoff = state.backoff

@@ -75,7 +75,11 @@ class StageMeter(msgspec.Struct):
         self.is_busy = False
 
     def forget(self) -> None:
-        """Start measuring again after the node was absent, so that the absence does not lower the rate."""
+        """Start measuring again after the node was absent, so that the absence does not lower the measured rate.
+
+        The stage counts as not keeping up until it reaches a goal again. If it was already behind, its rate stays,
+        because that rate was measured under a real backlog.
+        """
         if self.keeps_up:
             self.recent_bytes = 0
             self.recent_ns = 0
@@ -93,6 +97,7 @@ class StageMeter(msgspec.Struct):
             self.is_busy = False
             self.done = goal
             return 0
+        # A long pause between two calls, or a position that goes back, makes the measurement so far unreliable.
         was_absent = self.is_busy and not 0 <= now - self.checked_at <= limit_ns
         if done < self.done or was_absent:
             self.forget()
@@ -123,7 +128,12 @@ class StageMeter(msgspec.Struct):
             self.recent_ns = 0
 
     def _check_marks(self, goal: int, now: int, limit_ns: int) -> None:
-        """Set `keeps_up` by whether earlier goals were reached within `limit_ns`, and remember `goal` for later."""
+        """Update `keeps_up` from the earlier goals, and remember `goal` for later checks.
+
+        A mark is an earlier goal with the time at which it was set. A mark that is reached sets `keeps_up`, and one
+        that is still not reached after `limit_ns` clears it. New marks are spaced out, so that only about `_MARKS`
+        are kept.
+        """
         while self.marks:
             old_goal, set_at = self.marks[0]
             is_reached = old_goal <= self.done
@@ -138,7 +148,10 @@ class StageMeter(msgspec.Struct):
         self.marks = (*self.marks, (goal, now))
 
     def _count(self, size: int, now: int, window_ns: int) -> None:
-        """Add progress to the recent rate. Earlier progress is first scaled down to at most `window_ns`."""
+        """Add `size` units of progress, and the time since the last progress, to the recent rate.
+
+        The earlier totals are first scaled down to cover at most `window_ns`, so that old measurements fade.
+        """
         if self.recent_ns > window_ns:
             self.recent_bytes = self.recent_bytes * window_ns // self.recent_ns
             self.recent_ns = window_ns
@@ -194,7 +207,12 @@ class Readiness(msgspec.Struct):
     def update(
         self, store_ns: int, cause: LagCause, now: int, *, beat_ns: int, limit_ns: int
     ) -> None:
-        """Set `lag`. The stages run in parallel, so the slower one decides. `beat_ns` is the heartbeat interval."""
+        """Recompute the node's `lag`, and with it whether the node can vote, can lead, and has caught up.
+
+        `store_ns` is its estimated time to store the committed entries, and `cause` is the reason for that delay.
+        Storing and applying run in parallel, so the slower one is the lag. A node is *level* if it keeps up and
+        lags by at most one heartbeat interval, `beat_ns`.
+        """
         lag_ns = max(store_ns, self.apply_ns)
         can_vote = store_ns <= limit_ns and cause != "snapshot"
         can_lead = can_vote and lag_ns <= limit_ns

@@ -71,16 +71,16 @@ class Peer:
         return self.slow_until != NO_INDEX and self.progress.match <= self.slow_until
 
     def check_storing(self, wanted: Index) -> None:
-        """Note whether the follower has stored anything since the last quorum check. Call this before each check.
+        """Update whether the follower is stuck or has a slow disk. Call this before each periodic quorum check.
 
-        `wanted` is where the leader's log ended at the last check.
+        `wanted` is where the leader's log ended at the last check. The follower is stuck at this check if it lacks
+        entries up to there, and has stored nothing since.
         """
         progress = self.progress
         is_stuck = progress.match == self.match_before and progress.match < wanted
         self.stuck_checks = self.stuck_checks + 1 if is_stuck else 0
-        had_received_more = (
-            self.received_before > progress.match
-        )  # so its disk is slow, not the network
+        # If the entries had already arrived at the last check, the disk is slow and not the network.
+        had_received_more = self.received_before > progress.match
         if is_stuck and had_received_more and not progress.silent_checks:
             self.slow_until = progress.received
         self.match_before = progress.match
@@ -140,7 +140,11 @@ class Backoff:
     """How many in a row have not lasted."""
 
     def count(self, reason: Reason, waits: tuple[int, ...], unit_ns: int, now: int) -> None:
-        """Note an attempt. The n-th one in a row delays the next by the n-th of `waits`, or else by the last."""
+        """Record a handover attempt, and set the time before which no other may begin.
+
+        The n-th attempt in a row waits for the n-th value of `waits`, in units of `unit_ns`; later ones use the
+        last value. The count starts again if no attempt was needed for a long time.
+        """
         if reason is self.reason and now < self.tried_at + unit_ns:
             return  # the same attempt, seen again
         if now > self.until + _LASTED_UNITS * unit_ns:
@@ -189,7 +193,7 @@ class PolicyState:
 
     @property
     def tenure(self) -> Tenure:
-        """What the policy knows about its present term as the leader. The core must lead."""
+        """The policy's state for the current term as the leader, created on first use. This node must be the leader."""
         leadership = self.core.leadership
         assert leadership is not None
         if self._tenure is None or self._tenure.leadership is not leadership:

@@ -1,4 +1,8 @@
-"""Which node should lead next, and the reasons for a handover that come from the log (`handover.RULES`)."""
+"""Which node should lead next, and the reasons for a handover that come from the log (`handover.RULES`).
+
+The functions `of_…` each test one reason. They return None if it does not apply, and NO_NODE if it applies but no
+node can take over.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +19,10 @@ _INHERITED_CHANGE_TIMEOUTS: Final = 8
 
 
 def best(state: PolicyState, alive: Collection[NodeId]) -> NodeId:
-    """Return the live follower with space that can lead soonest; NO_NODE if no follower is alive.
+    """Return the best successor among the followers in `alive`; NO_NODE if there is none.
 
-    After a transfer has failed, the other followers come first.
+    The criteria, in order: it has disk space, its lag allows it to lead, few transfers to it have failed, the user
+    has chosen it as a leader node and it has caught up, its lag is small, and its log is long.
     """
     peers = state.tenure.peers
 
@@ -50,7 +55,11 @@ def of_removed(state: PolicyState, now: int) -> NodeId | None:
 
 
 def of_replaying(state: PolicyState, _now: int) -> NodeId | None:
-    """Return a successor if this leader still needs long to apply the entries of earlier terms; else None."""
+    """Return a successor if this leader still needs long to apply the entries of earlier terms; else None.
+
+    Such a leader cannot answer clients yet. The successor must have reported its own lag in this term, and no
+    transfer to it may have failed.
+    """
     core = state.core
     own_lag = state.tenure.readiness.lag
     lags_in_applying = own_lag.can_vote and not own_lag.can_lead
@@ -75,6 +84,7 @@ def of_waiting_change(state: PolicyState, now: int) -> NodeId | None:
     tenure = state.tenure
     if not (tenure.has_waiting_change and state.wanted_may_run):
         return None
+    # Try the change ourselves for a while first, and for longer if we became the leader in order to try it.
     timeouts = _INHERITED_CHANGE_TIMEOUTS if core.cause.reason is Reason.CHANGE else 2
     if now < tenure.leadership.since + timeouts * core.timeouts.high:
         return None
@@ -83,6 +93,7 @@ def of_waiting_change(state: PolicyState, now: int) -> NodeId | None:
         return None  # a slow node is as slow for the next leader
     fit = _fit_voters(state)
     ready = [node for node in fit if node in heard and fit[node].readiness.lag.is_caught_up]
+    # Take the next higher node number after ours, wrapping around.
     return min(ready, key=lambda node: (node < core.config.node, node), default=NO_NODE)
 
 
