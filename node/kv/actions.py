@@ -42,7 +42,7 @@ class Action(NamedTuple):
         return cls(kind, text.replace("{", "{{").replace("}", "}}"))
 
     def text(self, show: Callable[[Buffer], str]) -> str:
-        """Describe the action in full. `show` turns a key or a value into text."""
+        """Describe the action in full, with its first PARTS_SHOWN parts. `show` turns a key or a value into text."""
         words = self.template.format(*map(show, self.operands))
         if not self.parts:
             return words
@@ -108,6 +108,7 @@ def _of_command(command: Command) -> Action:
             return Action("session", "start the ledger" if is_ledger else "open a client session")
         case Opcode.CLOSE_SESSION:
             return Action("session", f"close client session {session}", "close")
+    # Only a no-op is left. Its `value` is empty unless it has flags or settings.
     return Action("no-op", "no-op of a new leader" if value and renews_leases(value) else "no-op")
 
 

@@ -69,18 +69,21 @@ class Frozen:
         self._is_read = False
 
     def next_chunk(self, bytes_target: int) -> bytes | None:
-        """Return the next chunk of about `bytes_target` bytes; None at the end."""
+        """Return the next chunk: first the totals, then rows, then the number of rows, and after that None.
+
+        A chunk of rows ends when it reaches `bytes_target` bytes or CHUNK_ROWS_MAX rows.
+        """
         if self._is_read:
             return None
         if self._first is not None:
             totals = self._first
             self._first = None
             return totals
-        chunk = bytearray(
-            _ARRAY.size
-        )  # room for the msgpack header, which needs the number of rows
+        # Leave room for the header of the msgpack array, which is filled in when the number of rows is known.
+        chunk = bytearray(_ARRAY.size)
         count = 0
         for row in islice(self._rows, CHUNK_ROWS_MAX):
+            # The offset -1 appends the encoded row to `chunk`.
             _append_row(row, chunk, -1)
             count += 1
             if len(chunk) >= bytes_target:
@@ -119,7 +122,11 @@ def read_rows(chunks: Iterator[bytes]) -> Iterator[list[Row[Record]]]:
 
 
 def _old_rows(first: bytes, chunks: Iterator[bytes]) -> Iterator[list[Row[Record]]]:
-    """Convert a snapshot of format 1 to 3: a head, the session table, then the keys."""
+    """Yield the rows of a snapshot in format 1 to 3, converted to the present records.
+
+    Such a snapshot has a header, the session table, and then the keys. The header is in `first`, and the table may
+    continue in further chunks. Raises ValueError if the snapshot is incomplete.
+    """
     revision, time_ms, keys, table_bytes = _OLD_HEAD.unpack_from(first)
     table = bytearray(first[_OLD_HEAD.size :])
     while len(table) < table_bytes and (chunk := next(chunks, b"")):
@@ -159,7 +166,7 @@ def _old_sessions(table: bytes) -> Iterator[SavedSession]:
             detail_at = offset + _OLD_REPLY.size
             offset = detail_at + detail_bytes
             singles.append((seq, code, revision, table[detail_at:offset]))
-        # The table is in the order of last use, so the offset can serve as `used`.
+        # `used` only orders the sessions by their last use. The table is in that order, so the offset serves.
         yield SavedSession(
             session_id, used=offset, floor=floor, newest=seq, runs=[], singles=singles
         )

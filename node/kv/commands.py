@@ -25,6 +25,9 @@ number from SINGLE_ID_MIN on, and its `seq` is the client's clock. Only `CLUSTER
 
 Versions: an open_session of version 0 has no nonce. A noop of version 1 never has flag bit 1 (`as_first_of_term`), and
 a request of version 1 always has the flags 0. These entries are still read.
+
+"Batch" has two meanings here. The operation `batch` is one entry with nested operations that apply atomically. A
+function that takes `body` and `count` gets a batch of the Raft log: `count` u32 lengths, and then the entries.
 """
 
 from __future__ import annotations
@@ -161,7 +164,7 @@ def put(key: bytes, value: bytes) -> Operation:
 
 
 def put_sizes(keys: Sequence[bytes], values: Sequence[bytes]) -> list[int]:
-    """Return the entry sizes of many puts. Raises EncodeError if one is too long."""
+    """Return the entry size of a put for each key and value. Raises EncodeError or TypeError as `put` does."""
     if not {bytes}.issuperset(map(type, chain(keys, values))):
         check_bytes(*keys, *values)
     key_lens = list(map(len, keys))
@@ -224,10 +227,14 @@ def batch(operations: Sequence[Operation]) -> Operation:
 
 
 def request(write: model.Write, *, scope: Scope = Scope.NATIVE) -> Operation:
-    """Make a request of etcd's model. Raises `model.RefusedError`, or ValueError for a wrong type."""
+    """Wrap a write request of etcd's model in an operation. `scope` says how it treats raftdeck's reserved keys.
+
+    Raises `model.RefusedError` if the request is invalid or too large, or ValueError for a wrong type.
+    """
     packed = model.pack(write)
     if len(packed) > VALUE_BYTES_MAX:
         raise model.RefusedError(model.Why.TOO_LARGE)
+    # Decoding checks the request as a replica will. The leaves are its steps, with transactions flattened.
     leaves = model.leaves_of(model.unpack_write(packed))
     deletes_range = any(isinstance(leaf, model.Delete) and leaf.end for leaf in leaves)
     if scope is Scope.NATIVE and not deletes_range:
@@ -299,7 +306,10 @@ def holds_membership(count: int, body: Buffer) -> bool:
 
 
 def is_reserved(count: int, body: Buffer) -> bool:
-    """Tell whether clients must not send this batch body, because it changes the members or starts a ledger."""
+    """Tell whether a log batch holds an entry that clients must not send.
+
+    These are a membership change, and the entry that restarts the ledger engine (`encode_ledger_start`).
+    """
     return holds_membership(count, body) or (
         count == 1
         and len(body) == _LEDGER_START_BYTES
@@ -349,9 +359,9 @@ def _unpack_nodes(packed: bytes, offset: int) -> tuple[tuple[NodeId, ...], int]:
 
 
 def encode_open_session(*, nonce: bytes = b"") -> bytes:
-    """Encode the entry that opens a session. `node.kv.ids` derives the session id from it.
+    """Encode the entry that opens a session. `node.kv.ids` derives the session id from `nonce` and the entry's index.
 
-    Without a `nonce` (see SESSION_NONCE), the id is the entry's index, which a restore uses again.
+    Without a nonce, the id is just the index, and so it can repeat after the cluster is restored from a backup.
     """
     if nonce and len(nonce) != SESSION_NONCE.size:
         raise EncodeError(f"a nonce must have {SESSION_NONCE.size} bytes, not {len(nonce)}")
@@ -369,7 +379,10 @@ def encode_ledger_start() -> bytes:
 
 
 def encode_single(operation: Operation, nonce: int, clock: int) -> bytes | None:
-    """Encode a single write; None unless the operation is a put or a delete, whose outcomes are small."""
+    """Encode a write that needs no session. The random `nonce` and the client's `clock` identify its retries.
+
+    Return None unless the operation is a put or a delete, because only their outcomes are always small.
+    """
     if operation.opcode not in (Opcode.PUT, Opcode.DELETE):
         return None
     write_id = SINGLE_ID_MIN + nonce % (_SINGLE_ID_END - SINGLE_ID_MIN)
@@ -460,6 +473,7 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
             return None
         key = bytes(body[key_start:value_start])
         value = body[value_start:end]
+        # A view keeps the whole batch in memory, so copy a value that is small or less than half of the batch.
         if len(value) < VIEW_BYTES_MIN or 2 * len(value) < len(body):
             value = bytes(value)
         return (_OP_PUT, session, seq, acked_below, key, None, value, ())
@@ -479,6 +493,7 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
         if end != key_start or flags or key_len or expect_len:
             return None
         return (_OP_CLOSE_SESSION, session, seq, acked_below, b"", None, b"", ())
+    # Only a delete or a CAS can still be valid.
     fields = _decode_fields(body, start, end)
     return None if fields is None else (opcode, session, seq, acked_below, *fields, ())
 
@@ -509,6 +524,7 @@ def _decode_unstamped(body: Buffer, start: int, end: int) -> Command | None:
         return None
     if not (flags or expect_len):
         return (opcode, 0, 0, 0, b"", None, b"", ())
+    # A no-op reuses the header's fields for its settings (`encode_noop`).
     least_revision = flags & ~_RENEWS_LEASES
     history_bytes = expect_len
     has_settings = least_revision <= 1 and 0 < history_bytes <= HISTORY_BYTES_MAX
@@ -527,7 +543,7 @@ def frees_space(body: Buffer, count: int) -> bool:
 
 
 def renews_lease(body: Buffer, count: int) -> bool:
-    """Tell whether an entry of a batch's body is a `KeepAlive`."""
+    """Tell whether any entry of a log batch is a `KeepAlive` request. Malformed entries are skipped."""
     for opcode, *_, value, _nested in filter(None, _commands(body, count)):
         with suppress(ValueError):
             if opcode == _OP_REQUEST and type(model.unpack_write(bytes(value))) is model.KeepAlive:
@@ -553,6 +569,7 @@ def _frees(command: Command) -> bool:
             return False
     if opcode == _OP_CAS:
         return expected is not None and len(value) < len(expected)
+    # Only an atomic batch has nested commands. Any other command except a put adds no key.
     return opcode != _OP_PUT and all(map(_frees, nested))
 
 

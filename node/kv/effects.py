@@ -50,9 +50,10 @@ class _Result(msgspec.Struct):
 
 
 def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect:
-    """Classify an entry, other than a retry, that has left the revision as it was.
+    """Return the effect of an entry that did not raise the revision and was not a retry.
 
-    Such an entry may still count as applied, because sessions and leases change without a new revision.
+    Usually the effect says why no key changed. It can still be APPLIED, because sessions and leases change without a
+    new revision. `command` is None if the entry could not be decoded.
     """
     if command is None or outcome.code != OutcomeCode.OK:
         return _BY_CODE[outcome.code]
@@ -67,6 +68,7 @@ def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect
     request = unpack_write(bytes(value))
     if isinstance(request, Txn | Access) and not result.succeeded:
         return Effect.CONFLICT
+    # A `Step` (get, put, delete or transaction) that kept the revision has only read, or found nothing to delete.
     return Effect.NO_WRITE if isinstance(request, Step | TimeToLive) else Effect.APPLIED
 
 
@@ -82,7 +84,7 @@ class Effects:
         self._codes = array("B")
 
     def note(self, index: int, effect: Effect) -> None:
-        """Remember the effect of the newest entry. `APPLIED` needs no memory."""
+        """Remember the effect of the newest entry. `APPLIED` is not stored, because it is the default in `known`."""
         if effect is not Effect.APPLIED:
             self._indexes.append(index)
             self._codes.append(_EFFECTS.index(effect))
@@ -92,9 +94,10 @@ class Effects:
         return bool(self._indexes) and self._indexes[-1] == index
 
     def cover(self, first: int, last: int) -> None:
-        """Extend `known` by an applied batch, from index `first` to `last`. Call `note` for its entries first.
+        """Add an applied batch, from index `first` to `last`, to the range `known`. Call `note` for its entries first.
 
-        After a gap, `known` starts again at this batch. Above ENTRIES_MAX notes, the older ones are dropped.
+        If the batch does not follow `known` directly, the range starts again at `first`. If more than ENTRIES_MAX
+        effects are stored, the older ones are dropped and the range shrinks to match.
         """
         start = self.known.start if self.known.stop == first else first
         if len(self._indexes) > ENTRIES_MAX:

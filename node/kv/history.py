@@ -4,6 +4,8 @@ The history is limited in bytes, so it always fits into memory. The engine has a
 
 Every replica trims it alike, by the time in the log. A node that catches up passes through that time in an instant,
 so it also keeps compacted pages by its own clock. These *lingering* pages serve only watches, and are not stored.
+
+A *page* holds the events of one batch of the log. Its `revision` is that of its last event.
 """
 
 from __future__ import annotations
@@ -60,9 +62,9 @@ class History:
         return self._lingering[0].events[0].item.mod_revision if self._lingering else self.kept_from
 
     def tick(self, now: int) -> None:
-        """Drop some lingering pages, once GRACE_MS have passed since this node applied the last compaction.
+        """Drop about DROPPED_BYTES_MAX of lingering pages, once GRACE_MS have passed since we saw a compaction.
 
-        `now` is the node's own time in ns. If nobody calls this method, no page lingers.
+        `now` is the node's own time in ns. Pages linger only after the first call, because nothing else expires them.
         """
         if self._noticed_compaction_ms != self.compacted_ms:
             self._noticed_compaction_ms = self.compacted_ms
@@ -103,6 +105,7 @@ class History:
         pages = self._pages
         size_min = self.size - DROPPED_BYTES_MAX
         is_grace_over = now_ms >= self.compacted_ms + GRACE_MS
+        # Pages before this revision are compacted and may go. During the grace period, all kept pages are needed.
         needed_from = self.oldest if is_grace_over else self.kept_from
         may_linger = self._noticed_compaction_ms is not None
         while self.size > self.bytes_max or (
@@ -111,12 +114,14 @@ class History:
             page = pages.popleft()
             self.size -= page.size
             removed.append(page.revision)
+            # A compacted page stays in memory for running watches. A page that goes only for space is lost.
             if may_linger and self.kept_from <= page.revision < needed_from:
                 self._lingering.append(page)
                 self._lingering_bytes += page.size
                 self._begin_after(page.revision)
             else:
                 self.lose(page.revision)
+        # Lingering pages may use only the room that the other pages leave.
         if self._lingering:
             self._drop_lingering(self.bytes_max - self.size)
         assert pages or not self.size, "`size` is the sum over all pages"
@@ -132,6 +137,7 @@ class History:
             return
         count = len(pages) - bisect_left(pages, revision, key=_revision_of_page)
         # Most readers want recent events, so take the pages from the newest end of the deque.
+        # `first` is the oldest of these pages, and `later` has the others, newest first.
         *later, first = islice(reversed(pages), count)
         start = bisect_left(first.events, revision, key=_revision_of_event)
         yield from first.events[start + skip :]

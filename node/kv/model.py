@@ -164,9 +164,8 @@ class Compare(Value, frozen=True):
         operand_type = type(self.operand)
         if item is None:
             return operand_type is int and bool(relation(0, self.operand))
-        actual = operand_type(
-            getattr(item, self.field)
-        )  # a large value is a view, which has no order
+        # Convert the field, because a large value may be a memoryview, which supports neither < nor >.
+        actual = operand_type(getattr(item, self.field))
         return bool(relation(actual, self.operand))
 
 
@@ -460,6 +459,7 @@ def check_step(step: Step | Compare, depth: int = 0) -> None:
             raise RefusedError(Why.VALUE_PROVIDED)
         if step.keep_lease and step.lease:
             raise RefusedError(Why.LEASE_PROVIDED)
+    # The bound of a range may be one byte longer than a key: `key + b"\0"` is the bound just after `key`.
     elif max(len(step.key), len(step.end)) > KEY_BYTES_MAX + 1:
         raise RefusedError(Why.TOO_LARGE)
     elif isinstance(step, Compare):
@@ -475,10 +475,10 @@ def count_writes(txn: Txn) -> int:
 
 
 def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes]]]:
-    """Return the keys that steps may put, and the ranges that they may delete.
+    """Return the keys that `steps` may put, and the ranges that they may delete, including nested transactions.
 
-    A key that one step puts must not be put or deleted by another one. etcd's check has two gaps, and
-    programs rely on what it accepts: a delete `TO_THE_END` conflicts with nothing, and a nested
+    Raises `RefusedError` if there are too many writes, or if one step puts a key that another puts or deletes. Programs
+    rely on two gaps in etcd's check, so they exist here too: a delete `TO_THE_END` conflicts with nothing, and a nested
     transaction may delete what an earlier nested transaction has put.
     """
     puts = [step.key for step in steps if isinstance(step, Put)]
@@ -504,9 +504,10 @@ def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes
 
 
 def _check_apart(keys: list[bytes], ranges: list[tuple[bytes, bytes]]) -> None:
-    """Raise `RefusedError` if a key is in a range. This may sort `keys`."""
+    """Raise `RefusedError` if any of `keys` lies in one of the half-open `ranges`. This may sort `keys` in place."""
     if keys and ranges:
         keys.sort()
+        # The two positions differ exactly if some key has start ≤ key < end.
         if any(bisect_left(keys, start) < bisect_left(keys, end) for start, end in ranges):
             raise RefusedError(Why.DUPLICATE_KEY)
 

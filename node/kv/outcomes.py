@@ -67,7 +67,7 @@ class Outcomes(Sequence[Outcome]):
         return outcomes
 
     def add(self, outcome: Outcome) -> None:
-        """Append one outcome."""
+        """Append one outcome. An OK (code 0) without a detail is stored as part of a run."""
         if outcome.code == 0 and not outcome.detail:
             self.add_run(outcome.revision, 1)
             return
@@ -102,7 +102,7 @@ class Outcomes(Sequence[Outcome]):
             start += count
 
     def cut(self, start: int, stop: int) -> Outcomes:
-        """Return the outcomes from `start` to `stop`. All of them are returned without a copy."""
+        """Return the outcomes from `start` up to but excluding `stop`. If that is all of them, return `self`."""
         if stop - start == self._length:
             return self
         if (run := self.run) and start < stop:
@@ -110,7 +110,7 @@ class Outcomes(Sequence[Outcome]):
         return self._cut(start, stop)
 
     def _cut(self, start: int, stop: int) -> Outcomes:
-        """Copy the outcomes from `start` to `stop`, part by part."""
+        """Copy the outcomes from `start` up to but excluding `stop`. Runs are shortened as needed, and stay runs."""
         cut = Outcomes()
         place = bisect_right(self._starts, start) - 1
         while start < stop:
@@ -137,6 +137,7 @@ class Outcomes(Sequence[Outcome]):
     def __getitem__(self, place: slice) -> Outcomes: ...
 
     def __getitem__(self, place: int | slice) -> Outcome | Outcomes:
+        """Return the outcome at a position, or the outcomes of a slice, as a list would."""
         if isinstance(place, slice):
             start, stop, step = place.indices(self._length)
             if step == 1:
@@ -153,6 +154,7 @@ class Outcomes(Sequence[Outcome]):
         return part
 
     def __iter__(self) -> Iterator[Outcome]:
+        """Yield every outcome in order, expanding the runs."""
         for part in self._parts:
             if type(part) is OkRun:
                 for position in range(part.count):
@@ -162,6 +164,7 @@ class Outcomes(Sequence[Outcome]):
                 yield part
 
     def __eq__(self, other: object) -> bool:
+        """Compare with any sequence of outcomes. Two `Outcomes` are compared without expanding their runs."""
         if isinstance(other, Outcomes):
             return self._parts == other._parts
         if isinstance(other, Sequence):

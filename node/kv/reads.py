@@ -48,7 +48,10 @@ class Watchers:
             self._recent[query.reader] = query.watchers
 
     def count(self, now: int) -> int:
-        """Return the number of watchers whose clients have asked in this period or the one before it."""
+        """Return the number of watchers whose clients have asked in the current period or the one before it.
+
+        A call begins a new period if the current one has lasted `_COUNTED_NS`. So clients that have left drop out.
+        """
         if now >= self._forget_at:
             self._earlier = self._recent
             self._recent = {}
@@ -57,7 +60,7 @@ class Watchers:
 
 
 def answer_read(state: State, query: Read) -> StoreResult:
-    """Answer a query, or refuse it."""
+    """Answer a query according to its type. A refusal is returned in the result's `refused`, and not raised."""
     try:
         match query:
             case ReadPage():
@@ -76,9 +79,10 @@ def answer_read(state: State, query: Read) -> StoreResult:
 
 
 def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
-    """Return the items among the first `rows_max` rows, and the first key of the next page (or b"").
+    """Return the items among the first `rows_max` rows, and the first key of the next page (b"" after the last page).
 
-    The items have at most `RANGE_REPLY_BYTES_MAX` bytes, unless the first one is larger.
+    A row is the engine's name for a key with its item, which is None if the key is deleted or hidden. The page also
+    ends before it would exceed `RANGE_REPLY_BYTES_MAX`, but always has room for one item.
     """
     items: list[Item] = []
     size = 0
@@ -109,6 +113,7 @@ def _summary(state: State, query: ReadSummary) -> StoreResult:
 
 def _page(state: State, query: ReadPage) -> StoreResult:
     """Return the first page of a range, and the key at which the next page begins. Raises `RefusedError`."""
+    # Only a first page must respect the latest compaction. A later page may use whatever history is still kept.
     state.require(query.revision, state.history.oldest if query.is_first else 0)
     rows = state.rows(query.key, query.end, query.revision)
     if isinstance(query, ReadUserPage):

@@ -100,10 +100,10 @@ def whole_table(engine: Engine[Any], table: bytes) -> list[Any]:
 def overlaid(
     rows: Iterator[tuple[bytes, V]], changes: Mapping[bytes, V | None], start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, V | None]]:
-    """Return the ordered `rows` from `start` to `end`, as they are after some changes.
+    """Return the ordered `rows` from `start` to `end` with `changes` applied. A change to None deletes its key.
 
-    A row that was deleted or replaced still appears, with None. So each `next` takes a short time, even
-    in a long range of deleted rows.
+    A deleted or replaced row still appears with the value None, and a replaced row is followed by its new value. So
+    each `next` returns quickly, even in a long range of deleted rows.
     """
     inside = {key: value for key, value in changes.items() if start <= key < end}
     if not inside:

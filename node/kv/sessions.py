@@ -30,6 +30,8 @@ refuses an unknown write unless its clock is later than one that is kept. So a c
 refused (Liskov, Shrira and Wroclawski, "Efficient at-most-once messages based on synchronized clocks", 1991). A clock
 that was set back causes refusals. The client then opens a session, unless an earlier attempt is unanswered: then the
 outcome is unknown.
+
+A session stores each outcome either in a run or on its own, in `_singles`. That name is unrelated to single writes.
 """
 
 from __future__ import annotations
@@ -100,6 +102,7 @@ class Session:
             return None
         found = self._singles.get(seq)
         if found is None and self._runs:
+            # Find the last run that begins at or before `seq`. `place` is -1 if there is none.
             place = bisect_right(self._runs, seq, key=_first_of) - 1
             run = self._runs[place]
             if place >= 0 and seq < run.end:
@@ -107,7 +110,7 @@ class Session:
         return found
 
     def keep(self, seq: int, outcome: Outcome) -> None:
-        """Keep the outcome of a new number."""
+        """Keep the outcome of a sequence number that was just applied, so that a retry gets the same answer."""
         assert seq >= self.floor, "a number below the floor is never applied"
         assert seq not in self._singles, "each number is applied once"
         self._singles[seq] = outcome
@@ -132,7 +135,7 @@ class Session:
         self.kept += count
 
     def forget_details(self, bytes_max: int) -> None:
-        """Forget answers with a detail, the lowest number first, until at most `bytes_max` are left."""
+        """Replace outcomes that have a detail by STALE, lowest number first, until the details fit into `bytes_max`."""
         for seq in sorted(self._singles):
             if self.details <= bytes_max:
                 return
@@ -176,7 +179,7 @@ class Session:
         return REPLY_BYTES * dropped + dropped_detail_bytes
 
     def saved(self, number: int) -> SavedSession:
-        """Return the record of this session."""
+        """Return this session as a record for the engine. `number` is the session's id."""
         runs = [(run.first, run.end, run.revision) for run in self._runs]
         singles = [
             (seq, outcome.code, outcome.revision, outcome.detail)
@@ -239,7 +242,7 @@ class SessionTable:
         return sum(session.details for session in self._sessions.values())
 
     def open(self, session_id: int) -> None:
-        """Open a session with an id that is not in use."""
+        """Open a session with an unused id. If there are then too many, evict the least recently used one."""
         assert session_id not in self._sessions, "two clients must not share a session"
         self._sessions[session_id] = Session()
         self._changed.add(session_id)
@@ -247,7 +250,11 @@ class SessionTable:
             self._evict()
 
     def single(self, write_id: int, clock: int) -> Session | None:
-        """Return the session that keeps the outcome of a single write; None if the write may have been forgotten."""
+        """Find or create the `Session` that keeps the outcome of one single write.
+
+        If the table of single writes is full, the one with the earliest clock is evicted. Return None if the write must
+        be refused: it may be a copy of an evicted write, or its id is known with another clock.
+        """
         clocks = self._single_clocks
         if write_id in clocks:
             return self._sessions[write_id] if clocks[write_id] == clock else None
@@ -264,7 +271,7 @@ class SessionTable:
         return session
 
     def close(self, session_id: int) -> None:
-        """Forget a session that exists."""
+        """Remove an existing session or single write. If it has a stored record, `take_changes` will delete it."""
         session = self._sessions.pop(session_id)
         single_write_clock = self._single_clocks.pop(session_id, 0)
         if not single_write_clock:  # `size` does not count single writes
@@ -277,6 +284,7 @@ class SessionTable:
 
     def touch(self, session_id: int) -> Session | None:
         """Return a session and mark it as the most recently used one; None if it does not exist."""
+        # Ids from SINGLE_ID_MIN on belong to single writes, which must not be used as sessions.
         session = self._sessions.get(session_id) if session_id < SINGLE_ID_MIN else None
         if session is not None:
             self._sessions.move_to_end(session_id)
@@ -284,7 +292,11 @@ class SessionTable:
         return session
 
     def record(self, session: Session, seq: int, outcome: Outcome) -> None:
-        """Keep the outcome of a sequence number that is new and not below the floor."""
+        """Keep the outcome of a new sequence number, and enforce the limits.
+
+        A session over its own limits loses its oldest outcomes or details. If the whole table is too large, the least
+        recently used sessions are evicted.
+        """
         session.keep(seq, outcome)
         self.size += REPLY_BYTES + len(outcome.detail)
         bounds = self._bounds
@@ -361,6 +373,7 @@ class SessionTable:
             session.newest = saved.newest
             self._saved.add(saved.id)
             if saved.id >= SINGLE_ID_MIN:
+                # A single write stores its clock as its floor.
                 self._single_clocks[saved.id] = saved.floor
             else:
                 self.size += session.size

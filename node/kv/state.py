@@ -6,6 +6,10 @@ the engine as one atomic write.
 One entry can delete any number of keys. Such work is a generator (`Steps`) that pauses every few ms, so that
 the node can exchange heartbeats. The pauses never change the result. Until the last step the state
 `is_partial`, and nobody else may read it.
+
+A *row* is a pair of a *name* and a record. The name is a key of the engine: a byte for the table, such as ITEMS, and
+then the user's key. In `pending` and in rows, None means deleted. The history keeps the events of each batch as one
+*page*, for watches and for reads of past revisions.
 """
 
 from __future__ import annotations
@@ -111,7 +115,7 @@ class State:
         self._sort_deadlines()
 
     def head(self) -> Head:
-        """Return the record with which a later `State` continues."""
+        """Return the record with the applied index and the totals, from which `__init__` restores this state."""
         return Head(
             index=self.index,
             term=self.term,
@@ -127,7 +131,7 @@ class State:
         )
 
     def begin_batch(self, index: int, term: int, time_ms: int) -> None:
-        """Begin the batch that ends at `index`."""
+        """Begin to apply the batch that ends at `index`. Raise the replicated time to `time_ms` if that is later."""
         assert not self.is_partial, "batches are applied one after the other"
         self.index = index
         self.term = term
@@ -144,7 +148,10 @@ class State:
         return True
 
     def end_batch(self) -> None:
-        """Move the events of this batch into the history."""
+        """Add this batch's events to the history, trim the history, and queue both changes for the engine.
+
+        If the events alone exceed the history's limit, they are dropped, and the history begins again after them.
+        """
         assert 0 <= self.keys <= self.item_bytes, "each key has at least one byte"
         assert self.keys or not self.item_bytes, "an empty map has no bytes"
         if self._event_bytes > self.history.bytes_max:
@@ -159,13 +166,16 @@ class State:
             self.pending[numbered(PAGES, revision)] = None
 
     def commit(self) -> None:
-        """Write what is pending."""
+        """Write the pending changes to the engine atomically. The state may then be read again."""
         self.engine.batch(self.pending.items(), self.time_ms)
         self.pending.clear()
         self.is_partial = False
 
     def commit_in_steps(self) -> Steps[None]:
-        """Write what is pending, in several writes. The caller makes them atomic for a crash."""
+        """Write the pending changes to the engine in parts, and yield after each part.
+
+        The writes are not atomic together, so the caller must make sure that a crash between them is detected.
+        """
         changes = iter(self.pending.items())
         while part := list(islice(changes, STEP_WORK)):
             self.engine.batch(part, self.time_ms)
@@ -198,6 +208,7 @@ class State:
             return self._past_rows(key, bound, revision)
         if end:
             return self._rows(ITEMS + key, ITEMS + bound)
+        # Without an `end`, the range is the single key.
         item = self.get(key)
         return iter([(ITEMS + key, item)] if item else [])
 
@@ -217,14 +228,16 @@ class State:
     def _changed_since(
         self, revision: int, key: bytes, bound: bytes
     ) -> tuple[dict[bytes, Item | None], bytes]:
-        """Return the first keys of a range that changed after a revision, and where these end.
+        """Find the keys in key ≤ k < bound that changed after `revision`, and the items that they had at that revision.
 
-        The keys are names in the engine, in order, each with its item at that revision.
+        Return these items by name, in order, with None for a key that did not exist. Also return the bound up to which
+        the answer is complete. It is lower than `bound` if too many keys have changed.
         """
         past: dict[bytes, Item | None] = {}
         is_one_key = bound == key + b"\0"
         for event in chain(self.history.since(revision + 1), self._events):
             if key <= event.item.key < bound and event.item.mod_revision > revision:
+                # The first event after `revision` has the wanted item as its previous one.
                 past.setdefault(event.item.key, event.previous)
                 if is_one_key:
                     break
@@ -234,7 +247,11 @@ class State:
         return {ITEMS + changed: past[changed] for changed in sorted(past)}, bound
 
     def require(self, revision: int, oldest: int) -> None:
-        """Raise `RefusedError` unless a revision can be read, and is not before `oldest`."""
+        """Raise `RefusedError` if `revision` lies in the future, or is a past revision that cannot be read any more.
+
+        A past revision is lost if it is before `oldest`, or if this batch has overflowed the history. 0 means the
+        present.
+        """
         if revision > self.revision:
             raise RefusedError(Why.FUTURE)
         is_lost = revision < oldest or self._event_bytes > self.history.bytes_max
@@ -248,7 +265,11 @@ class State:
     def put_run(
         self, keys: Sequence[bytes], values: Sequence[bytes], first: int, lease: int = 0
     ) -> None:
-        """Set keys at consecutive revisions, from `first` on. Every put of every replica passes this loop."""
+        """Set each key to its value, at consecutive revisions from `first` on, and attach it to `lease` (0: none).
+
+        This also detaches the keys from their old leases, records their events, and updates the totals. It is the hot
+        path of every put.
+        """
         assert self.revision <= first <= self.revision + 1, "revisions have no gaps"
         pending = self.pending
         get_stored = self.engine.get
@@ -282,7 +303,7 @@ class State:
         self._event_bytes += EVENT_BYTES * count + 2 * key_bytes + new_bytes + old_bytes
 
     def remove(self, key: bytes, revision: int) -> None:
-        """Delete a key, if it exists."""
+        """Delete a key at `revision`, if it exists. Also detach it from its lease, and record the event."""
         old = self.get(key)
         if old is None:
             return
@@ -321,10 +342,11 @@ class State:
                 return Removal(names, key_bytes, value_bytes, has_leases)
 
     def remove_all(self, removal: Removal, revision: int) -> Steps[None]:
-        """Delete the keys of a removal. None of them has changed since it was found."""
+        """Delete the keys that `find_removal` has found, all at `revision`. None of them may have changed since."""
         names = removal.names
         item_bytes = removal.key_bytes + removal.value_bytes
         event_bytes = EVENT_BYTES * len(names) + removal.key_bytes + item_bytes
+        # Delete the keys one by one if their old items are needed: to detach leases, or for the history's events.
         if removal.has_leases or self._event_bytes + event_bytes <= self.history.bytes_max:
             for name in names:
                 if self._remove_and_count(name[len(ITEMS) :], revision):
@@ -362,18 +384,19 @@ class State:
     # --- leases ---------------------------------------------------------------------------
 
     def lease(self, number: int) -> Lease:
-        """Return a lease whose time is not over. Raises `RefusedError`."""
+        """Return the lease with the id `number`. Raises `RefusedError` if it does not exist or has expired."""
         lease = self.leases.get(number)
         if lease is None or lease.deadline_ms <= self.time_ms:
             raise RefusedError(Why.LEASE_NOT_FOUND)
         return lease
 
     def renew(self, number: int, ttl_s: int) -> None:
-        """Create a lease, or give it its whole time again."""
+        """Create the lease with the id `number`, or renew it, so that it expires in `ttl_s` seconds."""
         lease = Lease(number, ttl_s, self.time_ms + 1000 * ttl_s)
         self.leases[number] = lease
         self.pending[numbered(LEASES, number)] = lease
         heapq.heappush(self._deadlines, (lease.deadline_ms, number))
+        # Each renewal leaves an outdated deadline in the heap. Rebuild the heap when those are the majority.
         if len(self._deadlines) > 2 * len(self.leases):
             self._sort_deadlines()
 
@@ -387,11 +410,14 @@ class State:
                 yield
 
     def keys_of(self, lease: int) -> Steps[list[bytes]]:
-        """Return the keys of a lease, in order."""
+        """Return the keys that are attached to a lease, in order."""
         start = numbered(ATTACHED, lease)
         keys = []
-        for name, attached in self._rows(start, start + upper_bound(b"", TO_THE_END)):
-            if attached is not None:
+        # Scan all names that begin with `start`. The rest of each name is an attached key.
+        after_all_keys = upper_bound(b"", TO_THE_END)
+        for name, record in self._rows(start, start + after_all_keys):
+            # The record is None if a pending change has deleted or replaced it.
+            if record is not None:
                 keys.append(name[len(start) :])
             if self.must_pause(1):
                 yield
@@ -409,17 +435,18 @@ class State:
         self.pending[numbered(LEASES, lease)] = None
 
     def first_to_end(self) -> Lease | None:
-        """Return the lease with the earliest deadline."""
+        """Return the lease with the earliest deadline; None if there are no leases."""
         while self._deadlines:
             deadline_ms, number = self._deadlines[0]
             lease = self.leases.get(number)
             if lease is not None and lease.deadline_ms == deadline_ms:
                 return lease
+            # This deadline is outdated, because its lease was renewed or revoked.
             heapq.heappop(self._deadlines)
         return None
 
     def expire(self) -> Steps[None]:
-        """Revoke leases whose time is over."""
+        """Revoke the leases whose deadline has passed, at most EXPIRED_MAX of them. Later batches revoke the rest."""
         for _ in range(EXPIRED_MAX):
             lease = self.first_to_end()
             if lease is None or lease.deadline_ms > self.time_ms:

@@ -1,4 +1,9 @@
-"""Applies the requests of etcd's model. A request that is refused changes nothing."""
+"""Applies the requests of etcd's model. A request that is refused changes nothing.
+
+A function that returns `Steps` is a generator, which yields wherever long work may pause. *Work* is a count of the keys
+and KiB that a request reads, and a request that needs too much is refused. A *row* is the engine's name for a key with
+its item, which is None if the key is deleted or hidden. *Reserved* keys are raftdeck's own.
+"""
 
 from __future__ import annotations
 
@@ -61,9 +66,10 @@ _MISSING: Final = Item(b"", b"", 0, 0, 0)
 def apply_write(
     state: State, request: Write, new_lease: int, bytes_max: int, scope: Scope = Scope.PLAIN
 ) -> Steps[bytes]:
-    """Apply a request. Return its encoded `StoreResult`, which may have `bytes_max` bytes.
+    """Apply a request, and return its encoded `StoreResult`. A refusal is returned in that result, and not raised.
 
-    `new_lease` is the id for a `Grant` that names none.
+    A request whose keys and values would make the result exceed `bytes_max` is refused. `new_lease` is the id for a
+    `Grant` that names none. `scope` says how the request treats reserved keys.
     """
     transaction = _Transaction(state, _allowance(request), scope)
     try:
@@ -83,12 +89,16 @@ def apply_write(
             raise RefusedError(Why.RESULT_TOO_LARGE)
     except RefusedError as error:
         return pack(StoreResult(state.revision, refused=error.why, oldest=error.oldest))
+    # Only now, when nothing can refuse the request any more, do its puts and deletes change the state.
     yield from transaction.commit()
     return packed
 
 
 def _allowance(request: Write) -> int:
-    """Return the extra work that a request may do. Only a nested transaction with many writes gets any (`_WIDE_WORK`)."""
+    """Return the work that a request may do beyond WORK_MAX: 0, except for a nested transaction with many writes.
+
+    Such a transaction needs more, because each step that reads must look through the writes of all earlier steps.
+    """
     if not isinstance(request, Txn):
         return 0
     is_nested = Txn in map(type, (*request.then, *request.otherwise))
@@ -98,7 +108,10 @@ def _allowance(request: Write) -> int:
 def _administer(
     state: State, request: Compact | Grant | KeepAlive | Alarm | Access, new_lease: int
 ) -> StoreResult:
-    """Apply a request that changes no key. Raises `RefusedError`."""
+    """Apply a request that changes no key: a lease's grant or renewal, a compaction, the accounts, or an alarm.
+
+    Raises `RefusedError`.
+    """
     match request:
         case Grant():
             return _grant(state, request, new_lease)
@@ -108,6 +121,7 @@ def _administer(
         case Compact(revision):
             return _compact(state, revision)
         case Access(version):
+            # Store the users and roles only if nobody else has changed them since the client read them.
             if version != state.access.version + 1:
                 return StoreResult(state.revision, succeeded=False)
             state.access = request
@@ -132,9 +146,11 @@ def _compact(state: State, revision: int) -> StoreResult:
 
 def _set_alarm(state: State, request: Alarm) -> StoreResult:
     """Raise or clear an alarm. The result lists the alarm, unless the request clears one that was not raised."""
+    # Stored alarms have `raised` set, so compare in that form.
     alarm = replace(request, raised=True)
     was_raised = alarm in state.alarms
     others = [other for other in state.alarms if other != alarm]
+    # Raising an alarm moves it to the end of the list, and only the newest ALARMS_MAX are kept.
     state.alarms = [*others, alarm][-ALARMS_MAX:] if request.raised else others
     return StoreResult(state.revision, alarms=[alarm] if request.raised or was_raised else ())
 
@@ -200,7 +216,10 @@ class _Transaction:
         self._merged = 0
 
     def run(self, step: Step) -> Steps[StoreResult]:
-        """Run one step. Raises `RefusedError`."""
+        """Run one step, which may be a nested transaction, and return its result. Raises `RefusedError`.
+
+        Puts and deletes are only queued for `commit`.
+        """
         self._charge(_STEP_WORK)
         if self._state.must_pause(1):
             yield
@@ -225,7 +244,7 @@ class _Transaction:
                 return StoreResult(self._revision, succeeded=succeeded, results=results)
 
     def commit(self) -> Steps[None]:
-        """Make all changes, at one revision."""
+        """Apply the queued puts and deletes to the state, in order and all at one revision."""
         revision = self._revision
         for write in self._writes:
             if isinstance(write, Removal):
@@ -243,6 +262,8 @@ class _Transaction:
         """Check a put, and queue its new item for `commit`. Raises `RefusedError`."""
         revision = self._state.revision + 1
         old = self._state.get(step.key)
+        # Of the earlier deletes, only one without an upper bound can include this key. Others are refused as
+        # duplicates.
         is_covered = self._deleted_from and step.key >= self._deleted_from
         if is_covered and not (self._spares_reserved and is_reserved(step.key)):
             old = None  # an earlier step of this transaction has deleted it
@@ -250,6 +271,7 @@ class _Transaction:
             raise RefusedError(Why.KEY_NOT_FOUND)
         if step.lease:
             self._state.lease(step.lease)  # raises if there is no such lease
+        # A new key starts from an item whose numbers are all 0.
         base = old or _MISSING
         if step.previous or step.keep_value:
             self._charge(len(base.value) // KIB)
@@ -273,6 +295,7 @@ class _Transaction:
         removal = yield from self._state.find_removal(self._deletable(step))
         if removal.names:
             self._writes.append(removal)
+        # Remember the lowest key of all deletes without an upper bound, so that `_put` treats the keys as deleted.
         if step.end == TO_THE_END:
             self._deleted_from = min(step.key, self._deleted_from or step.key)
         return StoreResult(self._revision, items, len(removal.names))
@@ -292,13 +315,18 @@ class _Transaction:
         """Read a range, and filter, sort and limit its items as the step asks."""
         rows = self._rows(step.key, step.end, step.revision)
         found = yield from self._read(self._visible(rows, step))
-        if step.sort_by == "value":  # views have no order
+        # A large value may be a memoryview, which cannot be sorted.
+        if step.sort_by == "value":
             found = [replace(item, value=bytes(item.value)) for item in found]
         items, more = arranged(step, found)
         return StoreResult(self._revision, items, len(found), more)
 
     def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
-        """Return the rows of a range at a past revision, or (0) as the earlier steps have left them."""
+        """Return the rows of a range, and count the work of preparing them.
+
+        With a `revision`, they are as they were then. With 0, they include the writes of this transaction's earlier
+        steps.
+        """
         state = self._state
         if revision > 0:
             state.require(revision, state.history.oldest)
@@ -311,7 +339,10 @@ class _Transaction:
         return overlaid(rows, self._changes, ITEMS + key, ITEMS + upper_bound(key, end))
 
     def _charge_for_changes(self) -> None:
-        """Count the work of a read that passes the changes of all earlier steps. The allowance pays first."""
+        """Count the work that a read needs to look through the writes of all earlier steps.
+
+        Work that the extra allowance covers counts towards the next pause, but not towards WORK_MAX.
+        """
         unmerged = sum(
             len(write.names) if isinstance(write, Removal) else 1
             for write in self._writes[self._merged :]
@@ -323,7 +354,7 @@ class _Transaction:
         self._charge(work - free)
 
     def _merge_writes(self) -> None:
-        """Add the writes that were queued since the last call to `_changes`."""
+        """Add the newly queued writes to `_changes`, where later reads see them. None marks a delete."""
         for write in self._writes[self._merged :]:
             if isinstance(write, Removal):
                 self._changes |= dict.fromkeys(write.names)

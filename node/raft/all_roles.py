@@ -4,6 +4,9 @@
 * A request of an earlier term is refused (§5.1): `answer_stale`.
 * What is committed is applied (§5.3): `commit_up_to`, after which the next `Ready` reports it.
 * The latest membership in the log is in force, committed or not (§6): `take_membership`.
+
+A group is *quiescent* while it is so idle that it stops its timers and heartbeats (see `quiescence`). A node that is
+*heard* has sent us a message.
 """
 
 from __future__ import annotations
@@ -65,7 +68,10 @@ def on_later_term(state: State, term: Term, now: int) -> None:
 
 
 def answer_stale(state: State, message: Message) -> None:
-    """Tell an old leader or candidate our term. Ignore old replies."""
+    """Refuse a request from an earlier term, so that the old leader or candidate learns our term.
+
+    Only Appends, heartbeats and vote requests get an answer. Other messages from an earlier term are ignored.
+    """
     reason = f"your term {message.term} is over, I am in term {state.term}"
     if isinstance(message, Append | Heartbeat):
         refusal = AppendReply(*head(state, message.sender), False, NO_INDEX, NO_INDEX, NO_TERM)
@@ -76,7 +82,10 @@ def answer_stale(state: State, message: Message) -> None:
 
 
 def enter_term(state: State, term: Term, vote: NodeId) -> None:
-    """Set the term and the vote together. The log is not yet checked against the leader of that term."""
+    """Enter a later term with the given vote, and have both stored.
+
+    `verified` starts again at zero, because our log has not been compared with the log of this term's leader yet.
+    """
     assert term > state.term, "terms never fall"
     state.term = term
     state.vote = vote
@@ -85,11 +94,16 @@ def enter_term(state: State, term: Term, vote: NodeId) -> None:
 
 
 def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) -> None:
-    """Take the role that `TRANSITIONS` gives for `event`. No other code changes the role."""
+    """Take the role that `TRANSITIONS` gives for `event`, and drop the state of the previous role.
+
+    `leader` is the leader from now on, if it is known. A leader that gives up its role refuses its pending reads. Every
+    role except the leader usually restarts its election timer. No other code changes the role.
+    """
     before, role = TRANSITIONS[event]
     assert state.role in before, f"a {state.role.value} has no transition for this: {event}"
     had_timer = state.leadership is None and not state.quiescent
     if state.leadership is not None:
+        # `abort` makes a refusal for each pending read, and `grant_reads` delivers the refusals.
         state.leadership.grant_reads(state.leadership.reads.abort())
         state.leadership = None
         state.verified = NO_INDEX  # as the leader, we did not check our log against another one
@@ -116,11 +130,15 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
 
 
 def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = None) -> None:
-    """Forget the leader, if there is one, and note why. By default, `after_ns` is its silence."""
+    """Forget the leader, if we have one, and record the reason in `state.cause`.
+
+    `after_ns` says how long the problem had lasted. By default, it is the time since we last heard the leader.
+    """
     if state.leader == NO_NODE:
         return
     if after_ns is None:
         heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
+        # Some silences are excused by moving `heard_at` forward. `arrivals` has the real time of the last message.
         heard_at = min(heard_at, state.arrivals.get(state.leader, heard_at))
         after_ns = 0 if heard_at == NEVER else max(0, now - heard_at)
     state.cause = Cause(reason, state.leader, now, after_ns)
@@ -131,7 +149,10 @@ def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = N
 
 
 def commit_up_to(state: State, index: int) -> None:
-    """Raise the commit index to `index`. It never falls."""
+    """Raise the commit index to `index`, unless it is that high already.
+
+    This also updates a leader's count of uncommitted bytes, and drops the memberships that a committed one replaces.
+    """
     if index <= state.commit:
         return
     assert index <= state.log.last_index, "only entries of the log are committed"
@@ -147,7 +168,7 @@ def commit_up_to(state: State, index: int) -> None:
 
 
 def take_membership(state: State, batch: Batch) -> None:
-    """Use a membership from the moment when its entry is in the log."""
+    """If a newly appended batch holds a membership, put that membership into force without waiting for its commit."""
     if batch.membership is None:
         return
     state.memberships.append(batch.meta.base_index, batch.meta.term, batch.membership)
@@ -164,19 +185,28 @@ def is_idle(state: State) -> bool:
         and not state.membership.is_changing
         and state.commit == state.durable_index == state.log.last_index
         and state.hard_state_is_durable()
+        # `asks` are reads that wait for the leader, and `is_held` means that the caller has stopped the timers.
         and not (state.asks or state.is_held)
     )
 
 
 def ends_quiescence(state: State, message: Message) -> bool:
-    """Tell whether a peer needs the leader, or a follower's leader may have moved on to a later term."""
+    """Tell whether a message must wake our quiescent group.
+
+    A leader wakes for every message except a heartbeat reply, because the sender needs something. A follower wakes here
+    only if its leader has moved on to a later term.
+    """
     if state.leadership is not None:
         return type(message) is not HeartbeatReply  # that is only a late answer
     return message.sender == state.leader and message.term > state.term
 
 
 def wake(state: State, now: int) -> None:
-    """End or delay a quiescence. A follower's timer is set as if it had run since the leader's node was last heard."""
+    """Restart the timers of a quiescent group. A leader also withdraws its offer of quiescence, even if it is awake.
+
+    A woken leader sends heartbeats at once. A woken follower's election timer counts from the time when the leader's
+    node was last heard, but does not expire before `now`.
+    """
     if (leadership := state.leadership) is not None:
         leadership.offer.withdraw()
     if not state.quiescent:

@@ -43,7 +43,12 @@ def on_own_vote_durable(state: State, now: int) -> None:
 
 
 def on_election_timeout(state: State, now: int) -> None:
-    """Begin a campaign, as a follower or after a campaign without a result. A node that cannot, waits."""
+    """Begin a campaign if this node may. Otherwise restart the election timer.
+
+    A node also waits if an election is still open and its vote is not durable yet. Such a node, or a permanent learner,
+    forgets its silent leader and wakes the peers, which may be quiescent and have their timers stopped.
+    """
+    # The election of this term is still open: we are a candidate, or (with PreVote) know of no leader.
     is_undecided = state.role is Role.CANDIDATE or (state.config.pre_vote and not state.leader)
     awaits_disk = is_undecided and state.is_storing_vote
     if state.may_campaign and not awaits_disk:
@@ -57,10 +62,14 @@ def on_election_timeout(state: State, now: int) -> None:
 
 
 def take_over(state: State, reason: Reason, now: int) -> None:
-    """Campaign at the leader's wish, if we are a voter. This needs no PreVote (thesis §3.10)."""
+    """Campaign at once because the leader hands its role over to us, if we are a voter.
+
+    This needs no PreVote (thesis §3.10).
+    """
     if state.membership.may_vote(state.config.node):
         state.elections_started += 1
-        state.asks_all_until = NEVER  # we have the leader's whole log
+        # We have the leader's whole log, so a majority is enough even if our disk once lost entries.
+        state.asks_all_until = NEVER
         lose_leader(state, reason, now)
         _become_candidate(state, Event.TAKE_OVER, now)
 
@@ -69,7 +78,9 @@ def _become_pre_candidate(state: State, now: int) -> None:
     """Ask the voters whether they would vote for us in the next term. Without PreVote, begin that term at once."""
     assert now >= state.promised_until, "a node does not campaign against a lease"
     state.elections_started += 1
-    state.blocked_campaigns = 0  # no leader talks to a removed node, so nothing else would stop it
+    # A node without a vote campaigns after it has refused several candidates (`State.may_campaign`). Reset that count,
+    # or a removed node would campaign for ever, because no leader contacts it.
+    state.blocked_campaigns = 0
     remark(state, "timeout", term=state.term)
     lose_leader(state, Reason.SILENCE, now)
     undecided = state.tally
@@ -103,7 +114,10 @@ def _electors(state: State) -> list[NodeId]:
 
 
 def _become_candidate(state: State, event: Event, now: int) -> None:
-    """Enter a new term. Our own vote counts when it is durable (`on_own_vote_durable`)."""
+    """Enter the next term, vote for ourselves, and queue vote requests that leave once this vote is durable.
+
+    Our own vote is counted only then, in `on_own_vote_durable`.
+    """
     enter_term(state, Term(state.term + 1), state.config.node)
     change_role(state, event, now)
     state.tally = Tally(state.membership)
@@ -134,6 +148,7 @@ def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None
     if result is VoteResult.LOST:
         change_role(state, Event.CAMPAIGN_LOST, now)
     elif result is VoteResult.WON and state.hard_state_is_durable():
+        # A node that may have lost entries needs all voters. With PreVote, `_count_pre_vote` has checked that.
         if not state.config.pre_vote and _awaits_all_voters(state, now):
             return
         leader.become_leader(state, now)
@@ -141,5 +156,8 @@ def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None
 
 
 def _awaits_all_voters(state: State, now: int) -> bool:
-    """Tell whether a majority is not enough yet (`State.asks_all_until`). The first round of a campaign asks this."""
+    """Tell whether the campaign must wait for more votes although it has a majority.
+
+    Until `State.asks_all_until`, a node that may have lost acknowledged entries needs the support of every voter.
+    """
     return now < state.asks_all_until and not set(state.membership.voters) <= set(state.votes)

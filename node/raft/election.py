@@ -47,10 +47,10 @@ class Deadline:
 
 
 def timeouts_in_force(config: CoreConfig, lag_ns: int) -> Timeouts:
-    """Return the configured range, or a range that starts at 10 × `lag_ns` and ends at 2 s at most.
+    """Return the range of election timeouts: the configured one, stretched if the main loop is slow.
 
-    `lag_ns` is the 99th percentile of the main loop's lag. The proportions of the range stay the
-    same. A configured range above the maximum does not change.
+    `lag_ns` is the 99th percentile of the main loop's lag. If `config.stretches` allows it, both ends are scaled up by
+    one factor until the low end is 10 × `lag_ns` or the high end is 2 s. The range never shrinks.
     """
     low, high = config.election_ns_min, config.election_ns_max
     wanted = min(_LAG_FACTOR * lag_ns, _STRETCHED_NS_MAX * low // high)
@@ -80,7 +80,11 @@ def draw_below(bound: int, seed: int, stream: int, number: int) -> int:
 
 
 def election_timeout_ns(config: CoreConfig, timeouts: Timeouts, number: int) -> int:
-    """Return a random timeout (Raft §5.2) from the part of the range that belongs to our rank."""
+    """Return this node's random election timeout (Raft §5.2). `number` counts the node's draws.
+
+    The range is cut into `config.ranks` equal parts, and the node draws from part `config.rank`. So the group's
+    preferred leader, which has rank 0, usually times out first.
+    """
     spread = timeouts.high - timeouts.low
     start = spread * config.rank // config.ranks
     end = spread * (config.rank + 1) // config.ranks
@@ -100,7 +104,10 @@ def forget_delay_ns(
 
 
 def place_after(members: Collection[NodeId], node: NodeId, leader: NodeId) -> int:
-    """Return a node's place in the line of succession; 0 is the node after the leader."""
+    """Return the position of `node` when the members are counted in order of id, beginning after `leader`.
+
+    The count wraps around, and 0 is the node right after the leader. Nodes campaign in this order when it dies.
+    """
     order = sorted({*members, node})
     first = order.index(leader) + 1 if leader in order else 0
     return (order.index(node) - first) % len(order)
@@ -115,7 +122,10 @@ def is_up_to_date(log: LogView, last_index: Index, last_term: Term) -> bool:
 
 
 def may_grant_vote(hard_state: HardState, candidate: NodeId, *, leader_known: bool) -> bool:
-    """Tell whether `candidate` may get our vote of this term, or already has it."""
+    """Tell whether `candidate` may get our vote of this term.
+
+    It may if we have voted for it already, or if we have not voted and know of no leader.
+    """
     if hard_state.vote == candidate:
         return True
     return hard_state.vote == NO_NODE and not leader_known

@@ -5,6 +5,9 @@
 * Take a snapshot in place of entries that the leader no longer has (§7): `_on_offer`, `install`.
 * Ask the leader at which index a read is safe (thesis §6.4): `ask_leader`.
 * Campaign if the leader is silent for an election timeout (§5.2): `candidate.on_election_timeout`.
+
+`state.verified` is the index up to which our log is known to match the current leader's. A group is *quiescent* while
+it is so idle that it stops its timers and heartbeats.
 """
 
 from __future__ import annotations
@@ -77,7 +80,11 @@ def step(state: State, message: Message, now: int) -> None:
 
 
 def _on_append(state: State, message: Append) -> None:
-    """Store the leader's entries, or refuse them. The numbers are the receiver's steps in figure 2; step 1 is `answer_stale`."""
+    """Store the leader's entries, or refuse them, and reply once the result is durable.
+
+    The numbers in the comments are the receiver's steps in figure 2. Step 1 is `answer_stale`.
+    """
+    # Until our committed entries are known to match this leader's log, check that it has not lost any of them.
     if state.verified < state.commit:
         _check_committed(state, message.prev_index, message.prev_index, message.prev_term)
         for batch in message.batches:
@@ -86,6 +93,7 @@ def _on_append(state: State, message: Append) -> None:
                     state, batch.meta.base_index, batch.meta.last_index, batch.meta.term
                 )
     outcome = check_append(state.log, state.commit, message)
+    # The batches have a gap or impossible terms, so ignore the message.
     if outcome is None:
         return
     if isinstance(outcome, Refused):  # 2. no matching entry before the new ones
@@ -110,9 +118,12 @@ def _on_append(state: State, message: Append) -> None:
 def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     """Follow the leader's commit index, accept its offer of quiescence if we are idle, and reply."""
     commit_up_to(state, min(message.commit, state.verified))
+    # The leader says how far the log may be compacted.
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
+    # The leader bases a lease on our reply, so we must not elect another node for an election timeout.
     if message.lease:
         state.promise(now)
+    # We have everything that the leader has committed, and report no backlog of entries to apply.
     has_all = state.commit == message.commit == state.verified and not state.apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)
     reply = HeartbeatReply(
@@ -132,7 +143,10 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
 
 
 def _truncate(state: State, index: Index) -> None:
-    """Remove conflicting entries from the end of the log. Ignore later reports that they are durable."""
+    """Remove the entries from `index` on, which conflict with the leader's log, and any memberships among them.
+
+    The outbox passes the truncation on to the disk, and makes the core ignore late reports about these entries.
+    """
     assert state.leadership is None, "a leader only appends"
     assert index > state.commit, "a committed entry is never removed"
     _remark_discarded(state, index)
@@ -144,7 +158,8 @@ def _truncate(state: State, index: Index) -> None:
 
 
 def _remark_discarded(state: State, index: Index) -> None:
-    """Make one remark for each term that has entries from `index` on."""
+    """Tell the dashboard which entries a truncation at `index` discards, with one event for each of their terms."""
+    # A run is a stretch of entries with the same term. `runs` alternates each run's first index and its term.
     runs = state.log.newest_runs(len(state.log))
     starts = runs[::2]
     terms = runs[1::2]
@@ -157,7 +172,7 @@ def _remark_discarded(state: State, index: Index) -> None:
 
 
 def _check_committed(state: State, first: int, last: int, term: Term) -> None:
-    """Raise if the leader's entries from `first` to `last`, of `term`, contradict committed ones."""
+    """Raise `LostCommitError` if the leader's entries `first` to `last`, of `term`, contradict committed ones."""
     if not 0 < first <= state.commit:
         return
     own_term = state.log.term_at(Index(min(last, state.commit)))
@@ -172,7 +187,10 @@ def _check_committed(state: State, first: int, last: int, term: Term) -> None:
 
 
 def _on_offer(state: State, message: SnapshotOffer) -> None:
-    """Take a snapshot that the leader offers, unless we have all its entries already."""
+    """Pass the leader's offer of a snapshot to the caller, which fetches it.
+
+    If we already have all entries of the snapshot, acknowledge its last index instead.
+    """
     index = message.index
     _check_committed(state, index, index, message.last_term)
     if index > state.commit and not state.log.matches(index, message.last_term):
@@ -185,7 +203,10 @@ def _on_offer(state: State, message: SnapshotOffer) -> None:
 
 
 def install(state: State, place: LogStart, membership: Membership | None) -> bool:
-    """Replace the log by a snapshot, unless the log has its last entry (figure 13, steps 6 and 7)."""
+    """Replace the log by a snapshot that ends at `place`, and acknowledge it to the leader (figure 13, steps 6 and 7).
+
+    Return False and change nothing if the snapshot's last entry is already committed here or is in our log.
+    """
     if place.index <= state.commit or state.log.matches(place.index, place.term):
         return False
     assert state.role is not Role.LEADER, "a leader has every committed entry"
@@ -212,7 +233,10 @@ def install(state: State, place: LogStart, membership: Membership | None) -> boo
 
 
 def ask_leader(state: State, now: int) -> None:
-    """Ask the leader for a read index: once for all new reads, and again if no answer comes."""
+    """Ask the leader for a read index: once for all new reads, and again after a heartbeat interval of silence.
+
+    Reads that accept an earlier answer are granted at once. Without a leader to ask, the other reads are refused.
+    """
     asks = state.asks
     state.outbox.reads += asks.take_proven(now)
     if not asks:
@@ -231,11 +255,13 @@ def ask_leader(state: State, now: int) -> None:
 
 
 def may_rest_again(state: State, now: int) -> bool:
-    """Tell whether this follower may become quiescent again, because it woke only for a late `NodeBeat`.
+    """Tell whether a follower that woke because its leader's node was silent may become quiescent again.
 
-    Its leader is still quiescent then and sends no heartbeat, so an awake follower would begin an election.
+    It may if the group has had no news since, the node is heard again, and we are still idle. The leader is then still
+    quiescent and sends no heartbeats, so an awake follower would begin a needless election.
     """
     return (
+        # The two are equal if silence woke us and the leader has sent nothing in this group since.
         state.rested_until == state.heard_at
         and now - heard_of(state, state.leader) < state.timeouts.low
         and is_idle(state)
@@ -243,11 +269,16 @@ def may_rest_again(state: State, now: int) -> bool:
 
 
 def forget_leader(state: State, now: int, spread_ns: int) -> None:
-    """Campaign soon, because the connection to the leader has broken. A promise to its lease is still kept."""
+    """Forget a leader whose connection has broken, and let the election timer expire early.
+
+    The followers campaign one after another within `spread_ns`. If we have promised not to campaign during the leader's
+    lease, that period begins when the promise ends.
+    """
     if state.role is not Role.FOLLOWER or state.leader == NO_NODE or state.config.timers_only:
         return
     delay = forget_delay_ns(state.membership.voters, state.config.node, state.leader, spread_ns)
     at = max(now, state.promised_until) + delay
     lose_leader(state, Reason.CONNECTION, now)
+    # A quiescent follower's timer was stopped, so its old value means nothing.
     state.election_timer.at = at if state.quiescent else min(state.election_timer.at, at)
     state.quiescent = False

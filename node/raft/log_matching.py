@@ -29,10 +29,11 @@ class Refused(msgspec.Struct, frozen=True):
 
 
 def check_append(log: LogView, commit: Index, message: Append) -> Accepted | Refused | None:
-    """Check an Append from the current leader. Return None if its batches are not a valid part of a log.
+    """Compare an Append from the current leader with our log, and return what to truncate and append.
 
-    Entries that we already have are never removed, because an old Append may be shorter than our
-    log. Committed entries always match.
+    Return `Refused` if our log lacks the entry before the batches, and None if the batches have a gap or impossible
+    terms. Matching entries are never removed, because a delayed Append may end before our log does. Committed entries
+    count as matching.
     """
     if message.prev_index > commit and not log.matches(message.prev_index, message.prev_term):
         below = min(message.prev_index - 1, log.last_index)

@@ -2,6 +2,8 @@
 
 A log is a concatenation of whole batches after the compaction point `start`. Three parallel lists (base
 indexes, metadata, and the bytes up to each batch end) make every look-up a bisection: O(log batches).
+
+A *batch end* is the index of a batch's last entry. A *run* is a stretch of consecutive entries with the same term.
 """
 
 from __future__ import annotations
@@ -121,6 +123,7 @@ class LogView:
         """Return the term of the entry at `index`; None if compacted away or beyond the end."""
         if index == self.start.index:
             return self.start.term
+        # Shortcut for the usual case: the entry is in the newest run, so no search is needed.
         if self.start.index < index <= self.last_index and index >= self._runs[-1][0]:
             return self.last_term
         meta = self.batch_of(index)
@@ -155,9 +158,9 @@ class LogView:
         return tuple(batches)
 
     def hint_for(self, index: int, term: int) -> tuple[Index, Term]:
-        """Return the highest batch end ≤ `index` with a term ≤ `term` (fast back-up, Raft §5.3).
+        """Return the index and term of the highest batch end ≤ `index` whose term is ≤ `term`, or the compaction point.
 
-        Both sides use it: entries above it in this log cannot match the other one's.
+        After a refused Append, the follower and the leader both use this to skip entries that cannot match (Raft §5.3).
         """
         position = self._position(index)
         while position >= 0:
@@ -168,12 +171,14 @@ class LogView:
         return self.start.index, self.start.term
 
     def end_with_bytes_behind(self, limit: int, bytes_min: int) -> Index:
-        """Return the highest batch end ≤ `limit` behind which at least `bytes_min` bytes lie.
+        """Return the highest batch end ≤ `limit` that has at least `bytes_min` bytes of log after it.
 
-        The compaction point if there is none. A leader asks for this with every heartbeat.
+        If no batch qualifies, return the compaction point. A leader uses this to bound the log kept for a slow
+        follower.
         """
         last_with_enough_behind = bisect_right(self._totals, self._total - bytes_min) - 1
         position = min(self._position(limit), last_with_enough_behind)
+        # `limit` lies inside this batch, so take the batch before it.
         if position >= 0 and self._metas[position].last_index > limit:
             position -= 1
         return self._metas[position].last_index if position >= 0 else self.start.index
@@ -199,6 +204,7 @@ class LogView:
         """Return the newest runs of equal terms, oldest first, as a flat tuple: the first index and the term of each."""
         flat: list[int] = []
         for first, term in self._runs[-runs_max:]:
+            # The beginning of the oldest run may have been compacted.
             flat += (max(first, self.start.index + 1), term)
         return tuple(flat)
 

@@ -26,10 +26,10 @@ class Memberships:
     def __init__(
         self, base: Membership, changes: tuple[MembershipChange, ...], log: LogView
     ) -> None:
-        """Take what was stored: `changes` of the log, and `base` for the time before them.
+        """Load the stored membership `changes`. `base` is the membership that was in force before them.
 
-        A torn write may have kept the record of a change and lost its entry. And what lies before the
-        log is in the snapshot, whose membership is `base`.
+        A change is dropped if the log lacks its entry, which a torn write can cause. It is also dropped if its entry
+        was compacted, because the snapshot's membership then covers it.
         """
         self.base = base
         self.changes = tuple(
@@ -70,7 +70,7 @@ class Memberships:
         self.changes = (*self.changes, MembershipChange(index, term, membership))
 
     def truncate_from(self, index: Index) -> bool:
-        """Go back to the membership before `index`. Tells whether anything changed."""
+        """Drop the changes from `index` on, because the log was truncated there. Return whether there were any."""
         kept = tuple(change for change in self.changes if change.index < index)
         changed = len(kept) < len(self.changes)
         self.changes = kept
@@ -86,9 +86,10 @@ class Memberships:
 
 
 def next_step(now: Membership, caught_up: Collection[NodeId]) -> Membership | None:
-    """Return what follows when `now` is committed; None if nothing does, or not yet.
+    """Return the membership that follows once the membership `now` is committed; None if no step is due.
 
-    `caught_up` are the nodes that have, or are being sent, the leader's whole log.
+    A joint membership is followed by its new voters alone. A membership with future voters (`incoming`) becomes joint
+    when all its learners are among the nodes that have `caught_up`.
     """
     if now.outgoing:
         return Membership(now.voters, permanent_learners=now.permanent_learners)
@@ -98,14 +99,17 @@ def next_step(now: Membership, caught_up: Collection[NodeId]) -> Membership | No
 
 
 def first_step(now: Membership, voters: tuple[NodeId, ...]) -> Membership | None:
-    """Return the membership with which a change to other voters begins; None if there is nothing to do.
+    """Return the membership that begins a change from the membership `now` to `voters`.
 
-    A change that still waits for its learners can be replaced, or cancelled with the present voters.
+    Return None if `now` is joint, or already leads to these voters. A change that still waits for its learners can be
+    replaced, or cancelled by asking for the present voters.
     """
     if now.outgoing or voters == (now.incoming or now.voters):
         return None
+    # No new node must catch up. So either cancel the waiting change, or go straight to the joint membership.
     if set(voters) <= set(now.voters):
         if voters == now.voters:
             return Membership(voters)
         return Membership(voters, outgoing=now.voters)
+    # The new nodes first get the log as learners.
     return Membership(now.voters, incoming=voters)

@@ -45,13 +45,14 @@ class QuiescenceOffer:
         self._agreed: set[NodeId] = set()
 
     def renew(self, reads: PendingReads, *, idle: bool) -> bool:
-        """Return whether the next heartbeat offers quiescence. `reads` numbers the rounds."""
+        """Count a heartbeat, and return whether it should offer quiescence: after `_QUIET_BEATS` idle ones in a row."""
         if not idle:
             self.withdraw()
             return False
         self._quiet_beats += 1
         if self._quiet_beats <= _QUIET_BEATS:
             return False
+        # A new offer takes a new heartbeat round number, so that replies to earlier heartbeats do not count for it.
         if not self._round:
             self._round = reads.start_round()
             self._agreed = set()

@@ -25,7 +25,10 @@ def quorum_index(acknowledged: Iterable[int]) -> int:
 
 
 def quorum_reached(membership: Membership, values: Mapping[NodeId, int]) -> int:
-    """Return the highest value that a quorum has reached. A voter without a value has 0."""
+    """Return the highest value, such as a match index, that a majority of the voters has reached.
+
+    In a joint membership, a majority of the old voters must have reached it too. A voter without a value has 0.
+    """
     reached = quorum_index(map(values.get, membership.voters, repeat(0)))
     if membership.outgoing:
         old = quorum_index(map(values.get, membership.outgoing, repeat(0)))
@@ -34,7 +37,7 @@ def quorum_reached(membership: Membership, values: Mapping[NodeId, int]) -> int:
 
 
 def is_quorum(membership: Membership, nodes: Collection[NodeId]) -> bool:
-    """Tell whether `nodes` are a quorum."""
+    """Tell whether `nodes` include a majority of the voters and, in a joint membership, of the old voters too."""
     present = set(nodes)
     for part in (membership.voters, membership.outgoing):
         if part and len(present.intersection(part)) < quorum_size(len(part)):
@@ -67,7 +70,7 @@ class Tally:
         return self.result()
 
     def result(self) -> VoteResult:
-        """Return the result so far."""
+        """Return WON if a quorum has voted yes, LOST if too many have refused for a quorum to remain, else PENDING."""
         refused = [node for node, granted in self._answers.items() if not granted]
         if is_quorum(self._membership, self.granted):
             return VoteResult.WON

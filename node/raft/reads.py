@@ -108,7 +108,10 @@ class PendingReads:
         self._waiting.append((context, max_age_ns, lease))
 
     def take_proven(self, now: int, commit: Index = NO_INDEX) -> list[ReadGrant]:
-        """Remove and return the new reads for which the latest confirmed round is recent enough."""
+        """Grant and remove the new reads that need no round, because the latest confirmed round is recent enough.
+
+        Each is to be served at `commit`, or at the index of that round if it is higher.
+        """
         grants = []
         unproven = []
         for context, max_age_ns, lease in self._waiting:
@@ -147,7 +150,8 @@ class PendingReads:
         """
         grants: list[ReadGrant] = []
         if quorum_round > self.round:
-            return grants  # the answer is for another process of this node
+            # We have not started that round, so the answer was meant for an earlier process of this node.
+            return grants
         while self._rounds and self._rounds[0].number <= quorum_round:
             proven = self._rounds.popleft()
             self._proven_at = proven.started_at

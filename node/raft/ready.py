@@ -91,8 +91,12 @@ class Outbox:
         return self.stores
 
     def truncate(self, index: Index, last_index: Index) -> None:
-        """Truncate the log at `index`. It ended at `last_index` until now."""
+        """Queue the removal of the entries from `index` on. The log ended at `last_index` until now.
+
+        Batches that are still queued here are simply dropped. The disk truncates only if it was given such entries.
+        """
         self.epoch += 1
+        # The last index that earlier `Ready` values have given to the disk.
         stored_last = self.append[0].meta.base_index - 1 if self.append else last_index
         self.append = [batch for batch in self.append if batch.meta.base_index < index]
         # Remove the replies of this turn for entries that are truncated now: they will not be durable.
@@ -111,7 +115,10 @@ class Outbox:
         self.append.clear()
 
     def acknowledge(self, reply: AppendReply) -> None:
-        """Queue a positive reply. Each leader gets one per turn, with the highest index."""
+        """Queue a positive reply to an Append.
+
+        If a positive reply of the same term is queued already, keep only the one with the higher index.
+        """
         for position, waiting in enumerate(self.send_after_sync):
             if isinstance(waiting, AppendReply) and waiting.ok and waiting.term == reply.term:
                 reply = waiting if waiting.index > reply.index else reply

@@ -129,7 +129,7 @@ class State:
         """Each follower's next and match index, and all else that ends with the role; None in other roles."""
 
     def _init_controls(self) -> None:
-        """Create the fields that the caller sets through verbs."""
+        """Create the fields that the caller sets through methods of `Core`."""
         self.timeouts = timeouts_in_force(self.config, 0)
         """The current election timeouts. The caller raises them if its loop is slow."""
         self.promise_ns = self.config.election_ns_min
@@ -155,7 +155,10 @@ class State:
         """While true, no timer expires, and the caller calls `postpone` as time passes."""
 
     def _init_statistics(self, now: int) -> None:
-        """Create the fields about the past. No rule of safety reads them; `cause` breaks ties and guides the policy."""
+        """Create the fields that record past elections.
+
+        Safety depends on none of them. `cause` breaks ties between campaigns, and guides `node.policy`.
+        """
         self.cause = started(now)
         """Why we lost the last leader that we followed, or were."""
         self.elections_started = 0
@@ -168,7 +171,8 @@ class State:
         """Draw a new election timeout, which runs from `start` (§5.2)."""
         self.draws += 1
         timeouts = self.timeouts
-        if self.queue_ns and self.leader == NO_NODE:  # heartbeats do not wait for the disk
+        # Without a leader, allow for the time that votes wait for a slow disk. Heartbeats do not wait for it.
+        if self.queue_ns and self.leader == NO_NODE:
             timeouts = timeouts_behind_queue(timeouts, self.queue_ns)
         self.election_timer.arm(start + election_timeout_ns(self.config, timeouts, self.draws))
 
@@ -237,10 +241,10 @@ class State:
 
     @property
     def is_settled(self) -> bool:
-        """Whether we lead, and no later leader of our voters can have another membership in its log.
+        """Whether we lead, and both the latest membership and an entry of our own term are committed.
 
-        An entry of our own term must be committed. Else an older leader may have left a membership that is
-        not committed (thesis §4.1).
+        Only then may the next membership change begin. Before an entry of our term is committed, an uncommitted
+        membership from an earlier leader could still win over ours (thesis §4.1).
         """
         committed = self.memberships.last_index <= self.commit
         return (
@@ -249,10 +253,11 @@ class State:
 
     @property
     def lease_ns(self) -> int:
-        """How long after the start of a confirmed lease round no other node can have been elected (ns).
+        """How long a leader may serve reads alone, from the start of the heartbeats that renewed its lease (ns).
 
-        Its voters keep to this leader for an election timeout (`promise`). A tenth is left for
-        clocks that run at different rates. After an offer of the leadership, this may be wrong: 0.
+        The voters that answered have promised to elect nobody else for `promise_ns`. A tenth of that is a margin for
+        clock drift. The result is 0 if we do not lead, or have told another node to take over, which overrules
+        promises.
         """
         if self.leadership is None or self.leadership.offered:
             return 0

@@ -48,7 +48,7 @@ class Remarks:
         """Takes the waiting remarks. While `watched`, it is called at once, so that each gets its own time."""
 
     def add(self, remark: Remark | Explanation) -> None:
-        """Keep a remark."""
+        """Queue a remark, dropping the oldest if the queue is full. While `watched`, call `take` at once."""
         if len(self.waiting) == REMARKS_MAX:
             self.overflow += 1
         self.waiting.append(remark)

@@ -193,7 +193,7 @@ class CoreConfig:
     could need one snapshot after the other."""
 
     def __post_init__(self) -> None:
-        """Check that the timers do not contradict each other."""
+        """Check that the voters are distinct, and that the timers, the rank and the size limits are consistent."""
         assert len(set(self.voters)) == len(self.voters)
         assert 0 < self.heartbeat_ns < self.election_ns_min <= self.election_ns_max
         assert 0 <= self.rank < self.ranks

@@ -5,6 +5,8 @@
 * It votes for nobody while it hears a leader (thesis §4.2.3): `ignores`.
 
 Because of the last two, a node that was cut off cannot depose a working leader when it returns.
+
+A node is *sticky* while it refuses to help replace a leader that may be alive (`is_sticky`).
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ def on_vote(state: State, message: Vote, now: int) -> None:
     if may_grant_vote(state.hard_state(), message.sender, leader_known=state.leader != NO_NODE):
         grant, reason = _check_log(state, message)
         if not grant:
+            # After several such refusals, even a node without a vote campaigns (`State.may_campaign`).
             state.blocked_campaigns += 1
     elif state.vote == NO_NODE:
         grant, reason = False, f"n{state.leader} leads this term already"
@@ -41,7 +44,10 @@ def on_vote(state: State, message: Vote, now: int) -> None:
 
 
 def on_pre_vote(state: State, message: PreVote, now: int) -> None:
-    """Say whether we would vote in the term that the sender wants to begin."""
+    """Answer whether we would vote for the sender in the term that it wants to begin. Our term and vote stay.
+
+    If we are campaigning too and the sender has the better claim, give up our own campaign.
+    """
     if state.is_storing_vote and not is_sticky(state, now):
         # Do not answer: our vote may still decide the present term. A refusal would make the candidate
         # give up, or spread a term whose vote requests have not left yet. Then two slow candidates
@@ -56,6 +62,7 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
     else:
         grant, reason = _check_log(state, message)
         if not grant:
+            # After several such refusals, even a node without a vote campaigns (`State.may_campaign`).
             state.blocked_campaigns += 1
     term = message.term if grant else state.term
     reply = PreVoteReply(state.config.group, state.config.node, message.sender, term, grant)
@@ -65,10 +72,11 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
 
 
 def _gives_way(state: State, rival: PreVote, now: int) -> bool:
-    """Break the tie between two campaigns after a leader's death: the newer log goes on, or else the next in line.
+    """Tell whether we should give up our campaign in favour of `rival`, whose pre-vote we have just granted.
 
-    All survivors notice a death at once, so distant ones campaign before they hear each other. Later campaigns have
-    random timers and never give way, because the rival may be unable to win.
+    When the leader's connections break, all followers notice at once, and distant ones campaign before they hear each
+    other. The newer log wins that tie, or else the node that comes first after the dead leader in order of id. Later
+    campaigns have random timers and never give way, because the rival may be unable to win.
     """
     cause = state.cause
     voters = state.membership.voters
@@ -90,7 +98,10 @@ def _check_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
 
 
 def ignores(state: State, message: Vote, now: int) -> bool:
-    """Decide whether to keep to our leader, and so neither answer a candidate nor enter its term."""
+    """Tell whether to ignore a vote request, and not even enter its term, because our leader may be alive.
+
+    A request from a leadership transfer is never ignored. An ignored request is noted for the dashboard.
+    """
     if message.transfer or not is_sticky(state, now):
         return False
     remark(
@@ -104,13 +115,18 @@ def ignores(state: State, message: Vote, now: int) -> bool:
 
 
 def is_sticky(state: State, now: int) -> bool:
-    """Tell whether a live leader is known or may exist. Then its followers do not vote for others."""
+    """Tell whether we must refuse to vote, because a leader may be alive.
+
+    That is so while a leader's lease relies on our promise not to vote. With PreVote, it is also so if we lead, or have
+    heard our leader within the minimum election timeout.
+    """
     if not state.config.pre_vote:
         return now < state.promised_until
     if state.role is Role.LEADER or now < state.promised_until:
         return True
     if state.leader == NO_NODE:
         return False
+    # A quiescent (idle) group has no heartbeats, so any message from the leader's node counts.
     heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
     return now - heard_at < state.timeouts.low
 
