@@ -1,6 +1,8 @@
 """Lists the crash points that a node passes, for `raftdeck test --search`.
 
 Each line of the file is a `Sighting` as JSON. All incarnations of all nodes append to one file.
+
+A crash point is a disk operation at which a test can kill the node, such as a rename in the log's directory.
 """
 
 from __future__ import annotations
@@ -38,7 +40,11 @@ class Sighting(msgspec.Struct, frozen=True, array_like=True):
 
 
 def pattern_of(path: str) -> str:
-    """Return the last two names of a path without their numbers and random words, as `disk at --files` takes them."""
+    """Return a glob pattern for the last two components of a path, as `disk at --files` takes it.
+
+    Numbers and random-looking words become `*`, so that the pattern also matches in another run. Special characters
+    become `?`.
+    """
     names = "/".join(path.split("/")[-2:])
     return _SPECIAL.sub("?", _RANDOM.sub("*", _NUMBERED.sub("*", names)))
 
@@ -52,7 +58,11 @@ class PointLog:
         self._listed_ms: dict[tuple[str, str], int] = {}
 
     def see(self, point: str, path: str) -> None:
-        """See `FaultBoard.observe`."""
+        """Append a line for a disk operation on `path` that is about to happen. `point` is like "wal.rename.before".
+
+        Plain writes are left out. The same operation on the same file pattern is listed at most once in `REPEAT_MS`,
+        and at most `POINTS_MAX` different ones are listed.
+        """
         place, _, moment = point.rpartition(".")
         if moment != "before" or place.endswith(".write"):
             return

@@ -75,10 +75,14 @@ class FaultRequest:
         return int(self.values.get(name, default))
 
     def standing(self) -> DiskFault:
-        """Return the fault to activate. Without a duration, some kinds take effect only once."""
+        """Return the fault that this request activates, with defaults for the options that were not given.
+
+        `fail`, `short` and `at` take effect only once by default, unless the request gives a duration or odds.
+        """
         kind: Any = self.kind
         once = kind in ("fail", "short", "at") and not self.values.keys() & {"for_ms", "odds"}
         words: dict[str, Any] = {n: self.values[n] for n in WORDS if n in self.values}
+        # For `times`, 0 means no limit.
         return DiskFault(
             kind,
             self.number("for_ms", FOR_MS),
@@ -115,6 +119,7 @@ def decode_fault(args: Mapping[str, Any]) -> FaultRequest:
 
 
 def _checked(name: str, value: object) -> int | str:
+    """Return the value of the option `name` if it is valid: a file pattern, a known word, or an integer in range."""
     if name == "files":
         if not isinstance(value, str):
             raise FaultError(f"files: expected a pattern, got {reprlib.repr(value)}")
@@ -149,7 +154,11 @@ class DiskFaults:
     """The disk of one node, with its faults. Everything durable uses `filesystem`."""
 
     def __init__(self, config: NodeConfig, disk: TunableFilesystem) -> None:
-        """Add faults to `disk`. In power-loss mode, also keep unsynced data in memory."""
+        """Wrap `disk` in a filesystem that injects faults, and activate the fault that waits for this start, if any.
+
+        In power-loss mode, unsynced data stays in a cache in memory, so that a simulated power cut can lose it. The
+        board holds the active faults.
+        """
         self._config = config
         self._disk = disk
         self.cut_power: Callable[[Moment], None] | None = None
@@ -186,7 +195,10 @@ class DiskFaults:
         return {report.fault.number: report.hits for report in self._board.reports()}
 
     def name_hits(self) -> None:
-        """Name the faults that took effect, a second time. A program's last words may have buried the first line."""
+        """Print each numbered fault that has taken effect.
+
+        The first effect was printed when it happened, but the output of a failing program may have buried that line.
+        """
         for report in self._board.reports():
             if report.hits and report.fault.number:
                 say(f"disk fault: {_report_line(report)} (fault {report.fault.number})")
@@ -217,6 +229,7 @@ class DiskFaults:
         return {"lines": lines, "faults": [_encoded(report) for report in self._board.reports()]}
 
     def _set(self, fault: DiskFault) -> str:
+        """Activate a fault, print it, and return its description. Raises FaultError."""
         try:
             self._board.set(fault)
         except ValueError as error:
@@ -225,10 +238,14 @@ class DiskFaults:
         return str(fault)
 
     def _cut(self, request: FaultRequest, log: Log | None) -> str:
-        """End this process during the next write or sync, as `seed` decides, or after POWER_CUT_DELAY_S_MAX without one.
+        """Schedule a simulated power cut, which kills this process and loses its unsynced data. Return a description.
 
-        A buffered log is cut during a write. If it waited for a sync, it would outlive the other nodes of the same
-        cut, and then store its unsynced writes together with its vote for their successor.
+        The cut happens during the next write or the next sync, as the seed decides. If no such operation comes, it
+        happens after `POWER_CUT_DELAY_S_MAX`.
+
+        A log with syncs off is always cut during a write. If the cut waited for a sync, this node would outlive the
+        other nodes that lose power with it. It could then vote in a new election, and that vote would sync the writes
+        that it should have lost.
         """
         cache = self._cache
         assert cache is not None, "checked"
@@ -238,10 +255,12 @@ class DiskFaults:
         wanted = Stream(seed, "moment").pick(moments)
 
         def cut_power(moment: Moment | None) -> None:
+            """Kill the process if `moment` is the chosen one, or None, which means that the timer has expired."""
             if moment not in (wanted, None):
                 return
             with cache.power_off():
                 lost = cache.unsynced
+                # In a torn cut, a random part of the unsynced data still reaches the disk.
                 torn = request.kind == "torn" or moment == "mid-sync"
                 kept = cache.tear(seed) if torn else "none of it reached the disk"
                 when = f"in {moment}" if moment else "cut while idle"
@@ -259,10 +278,15 @@ class DiskFaults:
         return f"the power fails {wanted}, or at the latest in {POWER_CUT_DELAY_S_MAX:g} s"
 
     def _flip(self, request: FaultRequest, log: Log | None) -> str:
-        """Flip one durable bit: the given one, or a random one."""
+        """Flip one bit in a segment file of the log, and return a description. Raises FaultError.
+
+        The request may give the segment, the offset and the bit. By default, the seed picks a bit in the durable part
+        of the newest durable segment.
+        """
         if log is None:
             raise FaultError("disk flip: the program has not used the service wal yet")
         stats, seed = log.stats(), request.number("seed", 0)
+        # A position in the log has the segment number in its upper 32 bits, and the byte offset in the lower 32.
         segment = request.number("segment", stats.durable >> 32)
         end = stats.durable & 0xFFFF_FFFF if segment == stats.durable >> 32 else log.segment_bytes
         if not segment or not end:
@@ -295,6 +319,7 @@ def _end(text: str) -> None:
 
 
 def _report_line(report: FaultReport) -> str:
+    """Describe a fault in one line: how often it took effect, and how long it still lasts."""
     times = "1 time" if report.hits == 1 else f"{report.hits:,} times"
     outcome = f"took effect {times}, last at the {report.where}" if report.hits else "had no effect"
     stands = f"{report.left_ms / 1000:.1f} s left" if report.left_ms else "over"

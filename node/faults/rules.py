@@ -9,6 +9,9 @@ simulator uses it too. It counts how often each fault took effect, which is the 
 
 Each fault decides its own `Wait` for a message, whatever the other faults of the link do. So when one of them
 ends, `leaves_at` can take its share out, and the messages under way go on as under the others alone.
+
+A hit is one occasion on which a fault took effect. A cut drops the messages of a link. A hold keeps a node's messages
+until a person delivers them. A paced message crosses its link in pieces (`node.transport.paced`).
 """
 
 from __future__ import annotations
@@ -77,6 +80,7 @@ class Rule:
             return self.by_ns if passed else 0
         if self.effect == "drift":
             return passed * (self.rate - 100) // 100
+        # A strobe stops the clock, and lets it jump to the true time at the end of each period.
         return -(passed % self.every_ns) if now < self.until_ns else 0
 
 
@@ -101,9 +105,9 @@ def read_rules(run_dir: Path) -> list[Rule]:
 
 
 def rules_for(args: Mapping[str, Any], run_dir: Path) -> list[Rule]:
-    """Return the rules that the admin verb `rules` means. Raises OSError.
+    """Return the rules for the admin command `rules`: those in its arguments, or else those in the file.
 
-    A node under `node descriptors` cannot open the file, so it gets them in the request.
+    The request carries them if the fault `node descriptors` keeps the node from opening files. Raises OSError.
     """
     if "rules" not in args:
         return read_rules(run_dir)
@@ -114,6 +118,7 @@ def rules_for(args: Mapping[str, Any], run_dir: Path) -> list[Rule]:
 
 
 def _decoded(text: str | bytes) -> list[Rule]:
+    """Decode rules from JSON, and turn its lists back into tuples."""
     found = json.loads(text)
     for rule in found:
         rule.update({name: tuple(rule[name]) for name in ("clocks", "messages")})
@@ -177,7 +182,12 @@ class FaultRules:
         """By fault and peer, for the faults that keep messages in order."""
 
     def replace(self, rules: Iterable[Rule]) -> None:
-        """Take the rules of the whole cluster instead of the earlier ones."""
+        """Replace all rules. `rules` are those of the whole cluster, and this node keeps the ones that concern it.
+
+        A fault that continues keeps its random stream, its queues and its effect on the clock. The hit counts of
+        ended faults stay for the status, and the oldest of them go when there are more than `COUNTED_MAX` counts.
+        """
+        # Read the clock under the old rules once more, so that their effect up to now is kept.
         self.read_ns = self.now_ns()
         self.links = {}
         self.clock_rules = []
@@ -216,7 +226,7 @@ class FaultRules:
         return bool(self.holds) and self.true_ns() < self.held_until_ns
 
     def count_held(self) -> set[int]:
-        """Count a held message. Return the faults that hold it."""
+        """Count one hit for each active hold, because a message is being held. Return the numbers of those faults."""
         for rule in self.holds:
             self._count(rule)
         return {rule.fault for rule in self.holds}
@@ -230,6 +240,7 @@ class FaultRules:
         if not self.clock_rules:
             return now + self.offset_ns
         for rule in self.clock_rules:
+            # Add only what the rule has gained since the last reading.
             if change := rule.gain(now) - self._gains[rule.fault]:
                 self._gains[rule.fault] += change
                 self.offset_ns += change
@@ -239,9 +250,10 @@ class FaultRules:
         return self.read_ns
 
     def fate(self, peer: int, kind: str, size: int, *, is_paced: bool = False) -> Fate:
-        """Decide what happens to a message of the type `kind` and of `size` bytes.
+        """Apply the faults of the link to `peer` to one message, of the type `kind` and of `size` bytes.
 
-        A paced message meets a limit of the bandwidth later, in `crossed_at`.
+        The result says when each copy leaves, which bit is corrupted, and which faults hit the message. Bandwidth
+        limits are skipped for a paced message, because `crossed_at` applies them to each of its pieces.
         """
         now = self.true_ns()
         copies = [Transit(now)]
@@ -265,16 +277,23 @@ class FaultRules:
         return Fate([self.leaves_at(copy) for copy in copies], bit, faults, copies)
 
     def leaves_at(self, transit: Transit) -> int:
-        """Return when a message leaves, without the waits of faults that have ended."""
+        """Return when a message leaves: at the latest `until_ns` of its waits, plus the sum of their delays.
+
+        The waits of faults that have ended are ignored.
+        """
         at_ns, by_ns = transit.sent_ns, 0
         for wait in transit.waits:
-            if wait.fault in self._draws:
+            is_active = wait.fault in self._draws
+            if is_active:
                 at_ns = max(at_ns, wait.until_ns)
                 by_ns += wait.by_ns
         return at_ns + by_ns
 
     def late_cuts(self, peer: int, kind: str, transit: Transit) -> set[int]:
-        """Return the cuts that began while a fault kept a message, and count them. They drop it as it leaves."""
+        """Return the cuts that began while a delayed message was waiting, and count a hit for each.
+
+        The caller drops the message if there are any.
+        """
         if not transit.waits:
             return set()
         now = self.true_ns()
@@ -286,7 +305,10 @@ class FaultRules:
         return {rule.fault for rule in cuts}
 
     def is_cut(self, link: Link, kind: str = "") -> bool:
-        """Tell whether any link, also one to this node, drops a type of message now. It counts no hit."""
+        """Tell whether a cut drops messages of the type `kind` on `link` now. This does not count a hit.
+
+        `link` may be any link of the cluster, including one that leads to this node.
+        """
         return any(
             link in rule.links and rule.applies_to(kind, self.true_ns()) for rule in self._cuts
         )
@@ -296,7 +318,10 @@ class FaultRules:
         return bool(self._narrowing(peer, kind))
 
     def crossed_at(self, peer: int, kind: str, size: int) -> int | None:
-        """Return when a piece of a paced message has crossed its link; 0: at once; None: the link is cut."""
+        """Queue one piece of a paced message under the link's bandwidth limits, and return when it will have crossed.
+
+        Return 0 if no limit applies, and None if the link is cut.
+        """
         now = self.true_ns()
         rules = self.links.get(peer, ())
         if any(rule.effect == "cut" and rule.applies_to(kind, now) for rule in rules):
@@ -305,7 +330,7 @@ class FaultRules:
         return max((self._occupy(rule, now, peer, size).until_ns for rule in narrow), default=0)
 
     def last_piece(self, peer: int, kind: str) -> Transit:
-        """Return what the piece waits for that `crossed_at` has just taken."""
+        """Return the bandwidth waits of the piece that `crossed_at` has just queued, for use with `leaves_at`."""
         waits = tuple(self._in_turn(rule, peer) for rule in self._narrowing(peer, kind))
         return Transit(self.true_ns(), waits)
 
@@ -328,7 +353,7 @@ class FaultRules:
         return Wait(rule.fault, min(self._queues[rule.fault, peer].free_ns, rule.until_ns))
 
     def _moved(self, rule: Rule, transit: Transit, peer: int, size: int) -> list[Transit]:
-        """Return the copies of a message after a rule."""
+        """Apply one rule to one copy of a message, and return what results: no copy, a delayed one, or two."""
         draws = self._draws[rule.fault]
         key = (rule.fault, peer)
         now = transit.sent_ns
@@ -342,11 +367,13 @@ class FaultRules:
             case "reorder":
                 wait = Wait(rule.fault, by_ns=draws.below(rule.by_ns))
             case "jitter":
+                # The delay is random, but the queue keeps the messages in order.
                 self._queues[key].occupy(now + draws.below(rule.by_ns), size, 0)
                 wait = self._in_turn(rule, peer)
             case "bandwidth" if self._queues[key].free_ns < now + _QUEUE_NS:
                 wait = self._occupy(rule, now, peer, size)
             case _:
+                # A cut, a loss, or a bandwidth limit whose queue is full drops the message.
                 return []
         return [transit.after(wait)]
 

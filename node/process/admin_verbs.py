@@ -4,6 +4,9 @@ They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters 
 `hand` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
 `effects`. `node.transport.admin` has the layout. The supervisor's control socket uses it too, and a request there may also
 name the `supervisor` that it is meant for.
+
+A verb is a command of the admin channel. Its method gets the arguments of the request and the time on the machine's
+clock, and returns the payload of the reply. A turn is one pass of the main loop over the Raft groups.
 """
 
 from __future__ import annotations
@@ -69,7 +72,11 @@ class AdminVerbs:
         request_stop: Callable[[], None],
         follow_emulation: Callable[[], None],
     ) -> None:
-        """`source` describes the process at its start. `follow_emulation` wraps and unwraps the ports."""
+        """Register the verbs on the admin `socket`.
+
+        `source` describes the process at its start. A verb that changes the faults or the emulated hardware calls
+        `follow_emulation`, which installs or removes the wrappers that emulate them.
+        """
         self._node = parts.node
         self._clock = parts.clock
         self._store = parts.store
@@ -118,7 +125,7 @@ class AdminVerbs:
         return run
 
     def _traces(self, args: Mapping[str, Any], now: int) -> object:
-        """Trace one write in `stride` from now on, and return the traces that have ended."""
+        """Trace one write in every `stride` (0: none), and return the traces that have finished since the last call."""
         stride = args.get("stride")
         if type(stride) is not int or stride < 0:
             raise AdminError("traces: `stride` must be an integer from 0")
@@ -137,14 +144,18 @@ class AdminVerbs:
         return self._with_effects(args.get("group"))[1].packed()
 
     def _with_effects(self, number: object) -> tuple[GroupRuntime, Effects]:
-        """Return a group of keys, and the record of what its newest entries did. Raises `AdminError`."""
+        """Return the key-value group `number`, and the record of what its newest entries did. Raises `AdminError`."""
         group = self._node.groups.get(GroupId(number)) if type(number) is int else None
         if group is None or not isinstance(group.machine, KeyValueMachine):
             raise AdminError("expected the number of a group")
         return group, group.machine.effects
 
     def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
-        """Return the node's status at `now`, with the groups that have changed after the answer `since`."""
+        """Return the node's status at `now`.
+
+        The argument `since` names the last answer that the supervisor has. Groups that have not changed after that
+        answer are left out.
+        """
         source = replace(
             self._source,
             uptime_ns=max(0, now - self._source.started_ns),
@@ -159,6 +170,7 @@ class AdminVerbs:
         if nic.is_used:
             status = dataclasses.replace(status, hardware=nic.added_to(status.hardware))
         status = with_disk_use(status, self._disk.emulated)
+        # This updates the row of each group that has changed.
         self._status_rows.check(self._node.groups, raft_now)
         return encode_status(status, self._status_rows, args.get("since"), now)
 
@@ -167,7 +179,9 @@ class AdminVerbs:
         return machine_ns + self._clock.slept_ns + self._fault_rules.offset_ns
 
     def _tune(self, args: Mapping[str, Any], _: int) -> bool:
-        """See `Tuner.tune`. The tempo and the NIC decide which wrappers the ports need."""
+        """Change settings of the running node. Return False if the caller must repeat the request (`Tuner.tune`)."""
+        # The settings may switch a delay of all messages or the emulated NIC on or off, so the wrappers are updated
+        # afterwards.
         is_done = self._tuner.tune(args)
         self._follow_emulation()
         return is_done
@@ -177,11 +191,12 @@ class AdminVerbs:
         return group_row(group, now, self._on_raft_clock(self._source.started_ns), contents)
 
     def _rules(self, args: Mapping[str, Any], _now: int) -> bool:
-        """Read the faults of links and clocks again."""
+        """Replace the network and clock faults with those in the request, or else with those in `rules.json`."""
         try:
             self._transport.faulty.replace(rules_for(args, self._source.config.run_dir))
         except OSError as error:
             raise AdminError(str(error)) from None
+        # The new rules may need other wrappers, and may stop or resume the timers.
         self._follow_emulation()
         self._single_step.update_timers()
         return True
@@ -194,7 +209,11 @@ class AdminVerbs:
             raise AdminError(str(error)) from None
 
     def _members(self, args: Mapping[str, Any], _: int) -> bool:
-        """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
+        """Move every group that this node leads one step towards the requested `voters` and `learners`.
+
+        The supervisor repeats the request until the change is complete. `down` lists the nodes that are not running.
+        `leaving` lists those that leave the cluster, from which the distributed log may still copy records.
+        """
         leaving = _numbers(args.get("leaving", []), "members: a list of node numbers")
         voters = _voters(args, "members")
         learners = _voters(args, "members", "learners") if args.get("learners") else ()
@@ -207,15 +226,16 @@ class AdminVerbs:
         return True
 
     def _begin(self, args: Mapping[str, Any], _: int) -> bool:
-        """Take the first `voters` of those `groups` that have no entry here yet."""
+        """Tell new `groups` who their first `voters` are. A group that already has log entries here ignores this."""
         groups = map(GroupId, _numbers(args.get("groups"), "begin: a list of group numbers"))
         self._node.table.begin(groups, _voters(args, "begin"), self._clock.now_ns())
         return True
 
     def _transfer(self, args: Mapping[str, Any], _: int) -> str:
-        """Begin to hand the `groups` that we lead over to the node `to`. By default, those with keys.
+        """Start a leadership transfer to the node `to`, in each of the `groups` that this node leads.
 
-        The answer is "behind" if that node must first catch up. The caller then repeats the request.
+        By default, these are the key-value groups. The answer is "transferring", or "behind" if the target must first
+        catch up in some group. The caller then repeats the request. Any other refusal raises `AdminError`.
         """
         target = args.get("to")
         if type(target) is not int:
@@ -231,10 +251,11 @@ class AdminVerbs:
         return answer
 
     def _snapshot(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
-        """Take a snapshot of `group`, unless the latest one has all entries up to `index`.
+        """Request a snapshot of `group` unless its latest one covers `index`, and report the state of its snapshots.
 
-        The caller repeats this until `snapshot` is at least `index`. Without `index`, it only asks.
-        With `again`, it begins one even if nothing has changed.
+        The snapshot is written in the background, so the caller repeats the request until `snapshot` in the answer is
+        at least `index`. Without `index`, the request only reports. With `again`, it asks for a new snapshot even if
+        the group has applied nothing since the latest one.
         """
         group = self._node.groups.get(args.get("group", -1))
         index = args.get("index", 0)
@@ -243,6 +264,7 @@ class AdminVerbs:
         compactor = self._node.compactor
         assert compactor is not None, "a process has snapshots"
         number, again = group.core.config.group, bool(args.get("again"))
+        # The latest snapshot is up to date, so the compactor must first be told to disregard it.
         if again and group.snapshot_index == group.applied and not compactor.writes(number):
             compactor.take_again(number)
         if again or group.snapshot_index < index:
@@ -256,7 +278,10 @@ class AdminVerbs:
         }
 
     def _ledger(self, args: Mapping[str, Any], _: int) -> tuple[int, int]:
-        """Let the ledgers of `group` begin anew. Return the term and index of that entry."""
+        """As the leader, propose the entry that makes all replicas of `group` restart their ledgers.
+
+        The replicas keep ledgers so that their states can be compared. Return the term and the index of the entry.
+        """
         group = self._node.groups.get(args.get("group", -1))
         if group is None or group.core.role is not Role.LEADER or group.core.hands_over:
             raise AdminError("ledger: this node does not lead that group")
@@ -269,6 +294,7 @@ class AdminVerbs:
 
 
 def _numbers(value: object, needed: str) -> tuple[int, ...]:
+    """Return an argument that must be a list of integers. Otherwise raise `AdminError` with the text `needed`."""
     if not isinstance(value, list) or not all(type(number) is int for number in value):
         raise AdminError(f"{needed} is needed")
     return tuple(value)

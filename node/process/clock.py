@@ -34,7 +34,11 @@ class RealClock:
         return self.source() + self.slept_ns
 
     def begin_turn(self) -> int:
-        """Count any sleep since the last turn, and return the time of this turn."""
+        """Return the time for this pass of the main loop, after adding any time that the machine was suspended.
+
+        The boot clock runs during a suspension and the monotonic clock does not. So the boot clock's lead over the
+        monotonic clock grows by the length of each suspension.
+        """
         # The boot clock is read first. So a pause between the readings shrinks the lead, and never looks like a sleep.
         booted_ns = boot_ns()
         source_ns = self.source()

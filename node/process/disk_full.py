@@ -36,9 +36,15 @@ class DiskFullRecovery:
         self.needs_restart = False
 
     def check(self, now: int) -> None:
-        """Shrink the engines or set `needs_restart`, if it is time. Raises `EngineError`."""
+        """Apply the two last resorts when their time has come. Raises `EngineError`.
+
+        Set `needs_restart` once writes that do not fit have blocked a log for `BLOCKED_NS`. Rewrite one storage
+        engine to free its dead data once the disk has been full for `SHRINK_NS`. Both wait while a snapshot is
+        written.
+        """
         node = self._node
         is_first_check = not self._restart_at
+        # Each deadline is pushed back for as long as its problem is absent, so it expires only if the problem lasts.
         if is_first_check or not any(map(is_blocked, (self._log, self._dlog.log))):
             self._restart_at = now + BLOCKED_NS
         if not node.table.disk_full:

@@ -39,7 +39,7 @@ class Handover:
         self._drain: Drain | None = None
 
     def is_done(self) -> bool:
-        """Tell whether the node may stop. Until then, hand its leaderships over."""
+        """Tell whether the node may stop. The first call starts the drain, and every call continues its transfers."""
         now = self._clock.now_ns()
         if self._drain is None:
             self._rules.clock_rules.clear()  # with a clock that stands still, the drain would never end
@@ -51,7 +51,11 @@ class Drain:
     """The last moments of a node that was asked to stop. The main loop calls `is_over` in every turn."""
 
     def __init__(self, node: MultiRaft, now: int, hardware: Hardware | None = None) -> None:
-        """Begin at `now` (ns)."""
+        """Begin at `now` (ns), and set the two limits after which the node stops even without a new leader.
+
+        `_timeout_ns` limits the time since the last progress (`_moved_at`), and `_until` limits the whole drain.
+        Emulated `hardware` lengthens both, because the uncommitted entries must first pass its slow devices.
+        """
         self._node = node
         trip_ns = max(
             (node.detector.round_trip(peer, now) or 0 for peer in node.detector.peers), default=0
@@ -74,6 +78,8 @@ class Drain:
         It may stop when each group that it led has another leader, and the waiting clients were told
         which one. A group without a quorum of other live nodes is not waited for: nobody can lead it. This
         is the normal case if the whole cluster stops.
+
+        The node may also stop when the drain has made no progress for too long, or has reached its overall deadline.
         """
         if now >= min(self._until, self._moved_at + self._timeout_ns):
             return True
@@ -92,7 +98,11 @@ class Drain:
 
 
 def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
-    """Begin a transfer, unless one to a live node is running. Return when the handover last made progress."""
+    """Start a leadership transfer to the best live voter, unless a transfer to a live node is already running.
+
+    Return the time of the last progress, with which the caller extends its timeout. Waiting for the successor to
+    catch up counts as progress, because the group still serves clients meanwhile. NEVER means no progress to report.
+    """
     core, leadership = group.core, group.core.leadership
     assert leadership is not None, "a leader has a leadership"
     if leadership.transfer is not None and leadership.transfer.target in alive:
@@ -103,4 +113,4 @@ def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
         next_leader != NO_NODE
         and group.transfer(next_leader, Reason.STOP, now) is TransferRefusal.BEHIND
     )
-    return now if is_behind else NEVER  # we still serve meanwhile
+    return now if is_behind else NEVER

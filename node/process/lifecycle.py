@@ -41,15 +41,20 @@ class NodeProcess:
         return self._parts.tuner.config
 
     def run(self) -> NodeExit:
-        """Run turns until the node stops or must restart, or the log fails. Return the exit code."""
+        """Run the main loop until the node stops or must restart, then close its storage and return the exit code.
+
+        An error of the log or of a storage engine is raised to the caller.
+        """
         recovered = self._start.recovered
         was_stopped_uncleanly = recovered.number > 0 and not recovered.sealed
         if was_stopped_uncleanly and self.config.wal.commit == "buffered":
             self._await_all_voters()
+        # The start is over, so the emulated disk treats all files as cached from here on.
         self._start.disk.emulated.warm()
         self._start.catch_up.started()
         try:
             self._loop.run()
+            # Send the last messages to the peers, and the last records of the message trace to the supervisor.
             self._parts.transport.nic.finish()
             self._loop.admin.channel.report_notes(last=True)
             self._storage.close()
@@ -63,7 +68,7 @@ class NodeProcess:
         return NodeExit.CLEAN
 
     def close(self) -> None:
-        """Close every socket and remove the socket files. The caller closes the log."""
+        """Close any snapshot transfer and every socket, and end the helper threads. The caller closes the log."""
         transfer = self._parts.node.snapshot_transfer
         if transfer is not None:
             transfer.close()
@@ -88,9 +93,11 @@ class NodeProcess:
             group.core.await_all_voters(parts.clock.now_ns() + wait_ns)
 
     def _restart_without_lost_writes(self, error: LostCommitError) -> None:
-        """Prepare a restart that drops the entries which the cluster has lost.
+        """Prepare a restart, after this node has found that the cluster lost entries which the node had committed.
 
-        With syncs on, or if a snapshot contains them, raise StartError instead: this may be their last copy.
+        With syncs off, such a loss is expected after a crash. The node then clears its storage engines, so that the
+        next start rebuilds them without those entries. With syncs on, or if a snapshot contains the entries, raise
+        StartError instead, because this node may have their last copy.
         """
         config = self.config
         if config.wal.commit != "buffered" or error.is_in_snapshot:

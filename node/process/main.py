@@ -111,7 +111,10 @@ def main(
 
 
 def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int:
-    """Check the data directory, open the log, run the main loop, and stop cleanly."""
+    """Run the node until it stops, and return its exit code.
+
+    A node may ask to restart from its disk within the same process. Each pass of the loop below is one such start.
+    """
     keep_freed_memory()
     sys.setswitchinterval(SWITCH_S)
     require(CODECS[config.compression])
@@ -119,6 +122,7 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
     try:
         while True:
             with _starting(config):
+                # The guard knows how far the log was durable, and so detects a log that was deleted or rolled back.
                 guard = LogGuard(config.data_dir)
             try:
                 code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
@@ -129,6 +133,7 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
                 raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {remedy}") from None
             if code is not None:
                 return code
+            # The node restarts. Drop the old instance, which `_run_guarded` has exempted from garbage collection.
             assert signals.process is not None
             config = signals.process.config  # what `tune` has changed stays in force
             signals.process = None
@@ -139,13 +144,14 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
 
 
 class _StopSignals:
-    """Passes a signal on to the node. During a restart, it is kept until the node runs again."""
+    """Turns SIGTERM, SIGINT and SIGHUP into a stop request. During a restart, the request waits for the new node."""
 
     def __init__(self) -> None:
         self.process: NodeProcess | None = None
         self._received = False
 
     def pass_to(self, process: NodeProcess) -> None:
+        """Send stop signals to `process` from now on, including one that arrived while the node was restarting."""
         self.process = process
         for number in _STOP_SIGNALS:
             signal.signal(number, self._receive)
@@ -153,7 +159,10 @@ class _StopSignals:
             process.stop.request()
 
     def ignore(self) -> None:
-        """Ignore further stop signals. Python removes the handlers at its exit, and a signal would then kill the process."""
+        """Ignore further stop signals, if a node has run.
+
+        Python removes the handlers as it exits. A late signal would then kill the process, and replace its exit code.
+        """
         if self.process is None:
             return
         for number in _STOP_SIGNALS:
@@ -174,9 +183,14 @@ def _run_guarded(
     wake: Wake,
     signals: _StopSignals,
 ) -> int | None:
-    """Run the node once; None: it restarts. Raises LostLogError if the log is an old copy or was deleted."""
+    """Open the log, run the node until its main loop ends, and close the log.
+
+    Return the exit code, or None if the node must restart within this process. Raises LostLogError if `guard` finds
+    that the log is an old copy or was deleted.
+    """
     catch_up = CatchUpMeter(time.monotonic_ns, progress_path(config.run_dir, config.node))
     own = Identity(config.cluster_id, config.node)
+    # A directory that has held a log must already carry this node's identity. A new directory gets it now.
     if guard.known_end:
         recognise_directory(config.data_dir, own)
     else:
@@ -188,7 +202,8 @@ def _run_guarded(
         catch_up.enter(STARTING)
         recovery_ns = time.monotonic_ns() - began_ns
     try:
-        if not recovered.number:
+        is_new_log = not recovered.number
+        if is_new_log:
             _await_beginning(config, log)
         with _starting(config):
             _count_start(config.data_dir / START_COUNT_FILE, start_count)
@@ -207,6 +222,7 @@ def _run_guarded(
             process = open_node(config, start, wake)
         signals.pass_to(process)
         gc.collect()
+        # The objects of the start live as long as the node, so later collections need not scan them.
         gc.freeze()
         try:
             code = process.run()
@@ -215,6 +231,7 @@ def _run_guarded(
     except BaseException:
         log.abort()
         raise
+    # The seal is a last record that tells the next start that this stop was clean.
     sealed = log.seal_and_close()
     disk.write_back()
     guard.close(log.durable)
@@ -247,6 +264,7 @@ class _Parser(argparse.ArgumentParser):
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
+    """Parse the command line. Raises StartError for wrong usage."""
     parser = _Parser(
         prog=f"python -P -m {PREFIX}node",
         description="One node of a raftdeck cluster. Started by the supervisor; to run a cluster,"
@@ -268,6 +286,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 def _open_log(
     config: NodeConfig, filesystem: TunableFilesystem, known_end: int, catch_up: CatchUpMeter
 ) -> tuple[Log, Recovered]:
+    """Open and recover the node's log. It must reach `known_end`, up to which it is known to have been durable."""
     options = OpenOptions(
         policy=config.wal,
         clock=time.monotonic_ns,
@@ -301,7 +320,7 @@ def _await_beginning(config: NodeConfig, log: Log) -> None:
 
 
 def _starts_before(data_dir: Path) -> int:
-    """Return how often the node was started before. Only its status depends on this count."""
+    """Return how often the node was started before, for its status. Raises StartError if the file is invalid."""
     path = data_dir / START_COUNT_FILE
     try:
         last = int(path.read_text(encoding="ascii"))
@@ -320,8 +339,8 @@ def _starts_before(data_dir: Path) -> int:
 def _count_start(path: Path, start_count: int) -> None:
     """Write the number of starts durably.
 
-    The file always has the same length. So it is overwritten within one sector, because a full disk has
-    no space for a new file.
+    A full disk has no space for a new file. So the number is padded to a fixed length, and overwrites the old one in
+    place, within one sector. Only a file that is missing or has another length is replaced by a new one.
     """
     line = f"{start_count:015d}\n"
     if not path.exists() or path.stat().st_size != len(line):
@@ -334,8 +353,9 @@ def _count_start(path: Path, start_count: int) -> None:
 
 
 def _report_recovery(recovered: Recovered) -> None:
-    """Log what the start found in the log."""
+    """Print what recovery found: an incomplete last write that it cut off, and how the previous process stopped."""
     if recovered.torn is not None:
+        # A position in the log has the segment number in its upper 32 bits, and the byte offset in the lower 32.
         torn = recovered.torn
         say(
             f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"

@@ -20,8 +20,9 @@ have nothing to refuse."""
 
 
 def keep_freed_memory() -> None:
-    """Set this for the whole process. It does nothing with another C library."""
+    """Make glibc keep freed memory for reuse, in the whole process. With another C library, do nothing."""
     mallopt = libc.find("mallopt")
     if mallopt is not None:
         mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)
+        # Smaller blocks come from the heap. A block with its own mapping would return to the kernel when freed.
         mallopt(_M_MMAP_THRESHOLD, PEER_FRAME_BYTES_MAX)

@@ -2,6 +2,9 @@
 
 Each port keeps `due_ns`: the time, on the machine's clock, at which it needs the loop even without a message. Each
 also tells the `Waiter` which of its sockets it has used. The port to the clients is `node.transport.forwarding`.
+
+A port is the loop's interface to one party. A monitor is a ZeroMQ socket that reports when a connection breaks.
+`ready` holds the names of the sockets that the waiter found readable. Notes are the records of the message trace.
 """
 
 from __future__ import annotations
@@ -52,17 +55,26 @@ class PeerPort:
         """The same connections, by the name of their monitor."""
 
     def receive(self, ready: set[str]) -> list[Message]:
-        """Return the messages for the groups. Relayed requests and replies go to the client channel."""
+        """Read the peer sockets in `ready`, and return the messages for the Raft groups.
+
+        Broken connections are reported first. Client requests and replies that a peer relays go to the client
+        channel.
+        """
         if ready & self._monitors.keys():
             self._read_monitors(ready)
         messages = self._transport.receive(ready)
+        # A socket that was not read to its end does not wake the waiter again, so the waiter must ask it directly.
         if self._sockets.unread:
             self._waiter.touched(self._sockets.unread)
         return self._clients.take_relayed(self._node, messages)
 
     def flush(self, now: int) -> None:
-        """Send the delayed frames whose time has come, and maintain the connections."""
+        """After a turn, send the delayed frames that are due, maintain the connections, and set `due_ns`.
+
+        The connections follow changes of the membership, and those that stay broken are opened again.
+        """
         sockets = self._sockets
+        # `has_stages` means that frames may be waiting in a fault, in the pacer or in the emulated NIC.
         release_at = self._transport.release() if self._transport.has_stages else FOREVER
         if self._node.detector.peers != sockets.peers:
             self._follow_members()
@@ -123,11 +135,15 @@ class AdminPort:
         self._message_trace = message_trace
 
     def serve(self, ready: set[str], now: int) -> None:
-        """Send the status if it is due, and answer requests. No message was received after `now`."""
+        """Send the periodic status if it is due, and answer the waiting requests.
+
+        The caller has received no message after `now`, so the status shows nothing that happened later.
+        """
         channel = self.channel
         uses_before = channel.uses
         has_pushed = channel.push(now)
         has_answered = "admin" in ready and channel.handle_ready(now)
+        # Using a socket can hide its next message from the waiter, so the waiter must be told.
         if has_pushed or has_answered:
             self._mark_used()
         if channel.uses != uses_before:
@@ -135,7 +151,10 @@ class AdminPort:
         self.due_ns = channel.next_ns
 
     def flush(self) -> None:
-        """Report the notes that are due. Votes are due in their own turn, so that their notes survive a kill."""
+        """Send the supervisor the notes of the message trace that are due, and update `due_ns`.
+
+        A note about a vote is due at once, so the supervisor has it even if the node is killed right afterwards.
+        """
         if self._message_trace.next_ns == FOREVER:
             return
         if self.channel.report_notes():
@@ -174,10 +193,10 @@ class GroupsPort:
         self._retry_at = 0
 
     def turn(self, messages: Sequence[Message]) -> None:
-        """See `Groups`.
+        """Let the groups process `messages` and their timers. Then update the log's settings and the next deadline.
 
-        The clock is read after the messages were received. So a pause between the two can only lengthen a promise,
-        or make a lease look older (docs/explanation/reads.md).
+        The clock is read after the messages were received. So a pause between the two can only lengthen a follower's
+        promise not to vote, or make a leader's lease look older. Both are safe (docs/explanation/reads.md).
         """
         node = self._node
         clock = self._clock
@@ -186,17 +205,24 @@ class GroupsPort:
             node.turn(now, messages, APPLY_SLICE_NS)
         else:
             self._measured_turn(now, messages)
+        # The log's thread wakes the loop after a write only while a group waits for that write.
         if node.syncs.is_awaited != self._awaits_disk:
             self._awaits_disk = not self._awaits_disk
             self._store.await_writes(awaited=self._awaits_disk)
+        # While the disk is full, the log regularly tries again to write.
         if node.table.disk_full and clock.turn_began_ns >= self._retry_at:
             self._retry_at = clock.turn_began_ns + DISK_FULL_RETRY_NS
             self._store.log.retry()
+        # Translate the deadline from Raft's clock, which includes suspensions, to the machine's clock.
         self.due_ns = node.due_at - clock.slept_ns
         self.expiry_ns = self.due_ns
 
     def _measured_turn(self, now: int, messages: Sequence[Message]) -> None:
-        """Run a turn under the catch-up meter, which needs every turn of a catch-up, and a few others."""
+        """Run a turn, and let the catch-up meter observe it.
+
+        Before the turn, the meter checks whether the node has fallen behind. After it, the meter counts the progress
+        if a catch-up is under way.
+        """
         node = self._node
         self._catch_up.before_turn(node, messages, late_ns=now - node.due_at)
         node.turn(now, messages, APPLY_SLICE_NS)

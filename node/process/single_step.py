@@ -27,7 +27,10 @@ class SingleStep:
         """Up to when the timers were postponed; None while they run."""
 
     def update_timers(self) -> None:
-        """Postpone the timers by the time that they were held, and begin or end a hold."""
+        """Keep the Raft timers still during a hold, and begin or end the hold as the fault rules say.
+
+        The clock keeps running. So each call postpones the held timers by the time since the previous call.
+        """
         links = self._links
         if self.held_at is None and not links.rules.holds:
             return
@@ -36,13 +39,15 @@ class SingleStep:
         passed = 0
         if self.held_at is not None:
             passed = now - self.held_at
-            for peer in detector.alive(self.held_at):  # a hold is no silence of theirs
+            # The peers cannot be heard during a hold, so that time must not count as their silence.
+            for peer in detector.alive(self.held_at):
                 detector.contacts[peer] = min(now, detector.contacts[peer] + passed)
         for group in self._node.groups.values():
             core = group.core
             if core.is_held:
                 core.postpone(passed)
             elif links.is_holding:
+                # The hold begins. A quiescent group has no running timers, so wake it first.
                 core.wake(now)
                 group.activate()
             core.hold(is_held=links.is_holding)
@@ -79,28 +84,37 @@ class SingleStep:
         return [group for group in self._node.groups.values() if group.core.is_held]
 
     def _advance(self, by_ns: int) -> str:
-        """Move the held timers on by `by_ns`, run those that expire, and return what the node does.
+        """Move the held timers on by `by_ns`, and run those that expire.
 
-        The clock does not move. So a promise to a leader still runs out in true time, and `tick` waits for it.
+        Return "election", "heartbeat" or "step down" for the first group that acts, or "" if none does. The clock
+        does not move. So a follower's promise not to campaign during a leader's lease still runs out in real time.
         """
         groups, outcome = self._held(), ""
         now = self.held_at or 0
+        # In reverse, so that the outcome of the first group overwrites the others.
         for group in reversed(groups):
             core = group.core
             core.advance(by_ns)
-            led, elections, is_due = core.leadership, core.elections_started, core.timer_at <= now
+            leadership_before = core.leadership
+            elections_before = core.elections_started
+            is_due = core.timer_at <= now
+            # Held timers do not fire, so release them for this one tick.
             core.hold(is_held=False)
             group.policy.tick(now)
             core.hold(is_held=True)
             group.activate()
-            if core.elections_started > elections:
+            if core.elections_started > elections_before:
                 outcome = "election"
-            elif led is not None and is_due:
+            elif leadership_before is not None and is_due:
                 outcome = "step down" if core.leadership is None else "heartbeat"
         return outcome
 
     def _time_out(self) -> str:
-        """Let the timer of every group of keys expire, or of none. Return what group 0 does."""
+        """Expire the timer of every key-value group now, and return what group 0 does: "election" or "heartbeat".
+
+        No timer expires in two cases. "promised" means that the node has promised some leader not to campaign yet.
+        "no voter" means that the node may not campaign in group 0.
+        """
         now, node = self._clock.now_ns(), self._node
         groups = [group for number, group in node.groups.items() if number < node.key_groups]
         if any(group.core.is_bound(now) for group in groups):

@@ -37,7 +37,11 @@ class Sockets:
     def __init__(
         self, config: NodeConfig, wake: Wake, lifeline_fd: int | None, stop: StopState
     ) -> None:
-        """Bind the sockets. Raises StartError or OSError; then nothing stays open."""
+        """Bind the sockets, and register them with the waiter. Raises StartError or OSError; then nothing stays open.
+
+        Other threads use `wake` to end a wait. `lifeline_fd` is a descriptor that reaches end of file when the
+        supervisor dies.
+        """
         self._config = config
         self._wake = wake
         self._stop = stop
@@ -65,6 +69,8 @@ class Sockets:
         """Wait for a message, a wake-up or the time `due_ns`. Return the names of the sockets that may have messages.
 
         `due_ns` is on the machine's clock. With NEVER, this only polls.
+
+        A wait lasts at most one second. If it finds that the supervisor has died, it requests a stop.
         """
         timeout_s = 0.0
         if due_ns != NEVER:
@@ -84,6 +90,7 @@ class Sockets:
         return channel_path(self._config.run_dir, self._config.node, channel)
 
     def _bind(self, channel: Channel) -> Socket:
+        """Return a ROUTER that listens on the Unix socket of a channel. Raises StartError."""
         path = self._path(channel)
         unsent_max = CLIENT_HIGH_WATER_MARK if channel == "client" else PEER_HIGH_WATER_MARK
         try:
@@ -97,13 +104,17 @@ class Sockets:
             ) from None
 
     def _unbind(self, channel: Channel) -> None:
+        """Close a channel's ROUTER and remove its file. Replies to clients and the supervisor get time to leave."""
         linger_ms = _LAST_REPLIES_MS if channel in ("admin", "client") else 0
         self.routers[channel].close(linger_ms)
         with contextlib.suppress(OSError):  # a file that stays is replaced by the next bind
             self._path(channel).unlink()
 
     def _open_peer_sockets(self, on_close: Callable[..., object]) -> PeerSockets:
-        """Prepare the connections to the peers. If they use TCP, also listen there."""
+        """Prepare the connections to the peers. If they use TCP, also make the ROUTERs listen on their TCP ports.
+
+        `on_close` registers a cleanup. The cleanups run in reverse order.
+        """
         config = self._config
         routers = {channel: self.routers[channel] for channel in PEER_CHANNELS}
         if not config.tcp_port:

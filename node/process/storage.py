@@ -29,7 +29,7 @@ class NodeStorage:
     def __init__(
         self, config: NodeConfig, start: Start, wake: Wake, opening: contextlib.ExitStack
     ) -> None:
-        """Open all parts around the log of `start`. `opening` gets what ends their threads."""
+        """Open all storage except the Raft log, which is open in `start`. Register the cleanups with `opening`."""
         self.store = WalStore(start.log, start.recovered, wake, start.guard.reached)
         self.store.emulated = start.disk.emulated
         self.snapshots = self._open_snapshots(config, start, wake, opening)
@@ -38,7 +38,7 @@ class NodeStorage:
         opening.callback(self.dlog.abort)
 
     def close(self) -> None:
-        """Close the records and the engines after a clean stop. The caller closes the Raft log."""
+        """Close the distributed log and the storage engines after a clean stop. The caller closes the Raft log."""
         self.dlog.close()
         for engine in self.engines:
             engine.close()
@@ -53,6 +53,7 @@ class NodeStorage:
     def _open_snapshots(
         self, config: NodeConfig, start: Start, wake: Wake, opening: contextlib.ExitStack
     ) -> SnapshotStore:
+        """Create the directory of the snapshots, start the thread that writes them, and return their store."""
         filesystem = start.disk.filesystem
         directory = str(config.data_dir / SNAPSHOT_DIRECTORY)
         filesystem.mkdirs(directory)
@@ -73,6 +74,7 @@ class NodeStorage:
         """Open the engine of each group, if engines are on disk. Remove the files of other kinds of engine."""
 
         def verify_snapshot(group: int) -> None:
+            """Read a group's newest snapshot to its end, so that damage raises an error before an engine is removed."""
             recovered = start.recovered.groups.get(group)
             released = Index(recovered.released_index if recovered else 0)
             if snapshot := self.snapshots.newest(GroupId(group), released):
@@ -105,7 +107,10 @@ class StorageChecks:
         self._engine_writes = EngineWrites(storage.engines, start.disk.emulated)
 
     def run(self, now: int) -> None:
-        """Run all checks. They may request a restart, and raise an error if the log was deleted or replaced."""
+        """Run the periodic checks. Raise an error if the log was deleted or replaced.
+
+        Request a restart if writes have been stuck on a full disk for too long, or if a socket file was removed.
+        """
         storage = self._storage
         self._guard.check(storage.store.log, now)
         self.due_ns = self._guard.check_at

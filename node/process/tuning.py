@@ -1,4 +1,8 @@
-"""The admin verb `tune`: changes the policy, the compression, the sync time, the timers and the kept log of a running node."""
+"""The admin verb `tune`: changes a running node's policy, compression, sync time, timers and amount of kept log.
+
+The tempo is the speed at which a cluster runs: a slow tempo delays every message and lengthens the timers, so that a
+person can follow. The cores are the Raft state machines of the groups. The policy says when the log syncs.
+"""
 
 from __future__ import annotations
 
@@ -62,6 +66,7 @@ class Tuner:
     _usual_compaction: CompactionPolicy | None = None
 
     def __post_init__(self) -> None:
+        """Apply the initial configuration. Settings that have their defaults need no action."""
         self._follow_network()
         self._use_policy()
         if self.config.slow or any(_of_cores(self.config)):
@@ -77,7 +82,7 @@ class Tuner:
             self.node.service.use_regions(self.config.hardware)
 
     def _follow_network(self) -> None:
-        """Give the NIC its rates, and the failure detector the distances to the peers."""
+        """Give the emulated NIC its bandwidth, and tell the failure detector which latency to expect to each peer."""
         if self.nic is not None:
             self.nic.follow(hardware := self.config.hardware)
             distance_ns = partial(hardware.one_way_ns, self.config.node)
@@ -86,13 +91,15 @@ class Tuner:
             )
 
     def _configure_cores(self) -> None:
-        """Give the groups their timers and rules, and the links the latency of the tempo."""
+        """Give every group its Raft timers and options, and set the delay of all messages, as the tempo requires."""
         config = self.config
         tempo = cast("Tempo", config.tempo or ("slow" if config.slow else "fast"))
         fast, slow = config.timers_at(slow=False), config.timers_at(slow=True)
         if config.tuned_timers:
             fast = Timers(*config.tuned_timers)
             slow = fast.slowed()
+        # In order: whether loop lag may stretch the timeouts, how much log to keep for a silent follower, and the
+        # preferred leaders.
         rules = Rules(
             not config.exact_timeouts, config.kept_bytes or HOLD_BYTES_MAX, config.leader_nodes
         )
@@ -100,9 +107,14 @@ class Tuner:
         self.delay(latency_ns(tempo))
 
     def _limit_log(self) -> None:
-        """Divide `kept_bytes` as the defaults do: three quarters between two snapshots, and one before each."""
+        """Tighten the compaction policy to keep about `kept_bytes` of log. With 0, restore the usual policy.
+
+        Three quarters of that may accumulate before the next snapshot is due. One quarter stays behind a snapshot for
+        followers that lag, unless `retain_bytes` sets that amount.
+        """
         if (compactor := self.node.compactor) is None:
             return
+        # Always start from the original policy, so that a later call can raise the limit again.
         policy = self._usual_compaction = self._usual_compaction or compactor.policy
         if quarter := self.config.kept_bytes // 4:
             policy = replace(
@@ -117,7 +129,11 @@ class Tuner:
         self.node.use_policy(config.wal, config.hardware, 1000 * config.sync_delay_us)
 
     def tune(self, args: Mapping[str, Any]) -> bool:
-        """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
+        """Validate the settings in `args`, and apply them to the running node. Raises `AdminError`.
+
+        After syncs are switched on, writes that were acknowledged earlier may still be unsynced. Return False until
+        they are durable. The caller repeats the request until it gets True.
+        """
         for name, value in args.items():
             if type(value) is not _TYPES.get(name):
                 raise AdminError(f"tune: {name!r:.40} is unknown, or its value has the wrong type")
@@ -127,6 +143,7 @@ class Tuner:
             require(CODECS[config.compression])
             if policy != self.config.wal:
                 flushes = [x.change_policy(policy) for x in (self.log, self.dlog.log) if x]
+                # The old policy did not sync. `_has_synced` waits for these flushes.
                 if self.config.wal.commit == "buffered":
                     self._flushes = flushes
         except (ConfigError, ValueError, WalError) as error:
@@ -149,9 +166,11 @@ class Tuner:
         return policy.commit == "buffered" or self._has_synced()
 
     def _has_synced(self) -> bool:
-        """Tell whether all acknowledged writes are durable, and request the syncs of records that are not.
+        """Tell whether all acknowledged writes are durable, in the node's own logs and in the distributed log.
 
-        A record may also need a new copy, because a node that had one has lost its power.
+        A sequencer orders the records of a distributed log, and `released` is how far it has acknowledged them. If
+        those are not all durable yet, ask it to sync them. That may need a new copy of a record, if a node that had
+        one has lost power.
         """
         service = self.node.service
         sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()

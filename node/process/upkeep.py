@@ -56,7 +56,10 @@ class Upkeep:
         self._tell_failed_fetch()
 
     def lost_socket(self, now: int) -> Path | None:
-        """Return a socket whose file was removed. If the node's configuration is gone too, the supervisor ends it."""
+        """Return the path of a socket whose file was removed, so that the node restarts. Checks at most once a second.
+
+        Return None if the node's configuration file is gone too, because the supervisor then ends the node.
+        """
         if now < self._sockets_at:
             return None
         self._sockets_at = now + _TELL_NS
@@ -89,7 +92,7 @@ class Upkeep:
         )
 
     def _tell_stalls(self, now: int) -> None:
-        """Log late or long turns, at most once a second."""
+        """Print a line if the main loop has stalled since the last such line, at most once a second."""
         stalls = self._node.detector.stalls
         if stalls.count == self._stalls_told or now < self._tell_at:
             return
@@ -102,7 +105,7 @@ class Upkeep:
         self._stalls_told = stalls.count
 
     def _tell_failed_snapshots(self) -> None:
-        """Log a failed snapshot. The pause between two attempts limits the number of lines."""
+        """Print a line if a snapshot has failed since the last call. The pause between attempts limits these lines."""
         compactor = self._node.compactor
         if compactor is None or compactor.snapshots_failed == self._failed_told:
             return
@@ -115,11 +118,13 @@ class Upkeep:
         )
 
     def _tell_failed_fetch(self) -> None:
-        """Log why a snapshot could not be sent or stored; the same reason only once."""
+        """Print the problems of snapshot transfers, without repeating the same text."""
         transfer = self._node.snapshot_transfer
+        # As the sender: this node has found its own snapshot damaged.
         if transfer is not None and transfer.last_damage != self._damage_told:
             self._damage_told = transfer.last_damage
             say(f"{transfer.last_damage}; writing it again")
+        # As the receiver: this node could not store a snapshot that it fetched.
         if transfer is None or not transfer.refusal or transfer.last_failure is None:
             return
         if (reason := reason_of(transfer.last_failure.error)) != self._fetch_told:

@@ -63,7 +63,7 @@ def open_node(config: NodeConfig, start: Start, wake: Wake) -> NodeProcess:
 def _assemble_parts(
     config: NodeConfig, start: Start, me: Sender, sockets: Sockets, storage: NodeStorage
 ) -> NodeParts:
-    """Create the channels, the groups that use them, and the means to steer both."""
+    """Create the peer and client channels, the Raft groups, and the other objects that admin commands act on."""
 
     # The groups need the client channel, and the channel needs the groups. These two are called only in the loop.
     def group_of(number: GroupId) -> GroupRuntime | None:
@@ -106,7 +106,7 @@ def _runtime_ports(
     clients: ForwardingChannel,
     storage: NodeStorage,
 ) -> Ports:
-    """Return what the groups use of the world around them."""
+    """Return the interfaces through which the Raft groups reach the clock, the network, the disk and the clients."""
 
     def wall_ms() -> int:
         skew_ns = transport.faulty.rules.offset_ns  # a clock fault moves the wall clock too
@@ -131,14 +131,14 @@ def _runtime_ports(
 def _make_loop(
     parts: NodeParts, sockets: Sockets, source: StatusSource, checks: StorageChecks, stop: StopState
 ) -> MainLoop:
-    """Create the ports and their loop, with the wrappers that the node needs at its start."""
+    """Create the main loop and its ports: its interfaces to the peers, the clients, the supervisor and the groups."""
     node = parts.node
     transport = parts.transport
     assert source.catch_up is not None, "a process measures its catch-up"
     groups = GroupsPort(node, parts.clock, parts.store, source.catch_up)
 
     def follow_emulation() -> None:
-        """Put each port into the wrappers that the faults, the tempo and the emulated NIC need now."""
+        """Install the wrappers that emulate the current faults, delays and NIC, and remove the others."""
         transport.follow_emulation()
         parts.clients.follow_nic(transport.nic)
         loop.groups = wrap_groups(groups, node, parts.clock, transport.faulty, parts.single_step)

@@ -24,7 +24,11 @@ _FAULTY_CLOCK_POLL_NS: Final = 5 * MS
 def wrap_groups(
     groups: Groups, node: MultiRaft, clock: RealClock, faulty: FaultyLinks, single_step: SingleStep
 ) -> Groups:
-    """Return `groups` within the wrappers that the present faults need, and set the source of the clock."""
+    """Return `groups` inside the wrappers that the current faults need. Without faults, return it unchanged.
+
+    The wrappers translate deadlines for a skewed clock, keep the node from quiescing, and stop the timers while
+    messages are held. This function also switches `clock` between the skewed time and the machine's.
+    """
 
     def stay_awake() -> None:
         node.is_in_use = True
@@ -53,12 +57,14 @@ class _SkewedClock:
 
     @property
     def due_ns(self) -> int:
+        """When the next turn must run, on the machine's clock. While a clock fault is active, that is a short poll."""
         if self.rules.clock_rules:
             return time.monotonic_ns() + _FAULTY_CLOCK_POLL_NS
         return self.groups.due_ns - self.rules.offset_ns
 
     @property
     def expiry_ns(self) -> int:
+        """From when on a timer may have expired, on the machine's clock. NEVER lies in the past: it means now."""
         if self.rules.clock_rules:
             return NEVER  # the clock may jump at any reading
         return self.groups.expiry_ns - self.rules.offset_ns

@@ -11,6 +11,9 @@ the newest index. So it also ends after ten rounds, as for a new member in the t
 was committed when it began, and the last one must be short.
 
 Each moment is charged to exactly one phase, so the phases add up to the whole.
+
+A catch-up is *open* while it is under way. A node has *thawed* when its process runs again after a freeze. It then
+reads old messages first, so for `ABSENT_NS` a catch-up that seemed complete may be opened again.
 """
 
 from __future__ import annotations
@@ -71,13 +74,19 @@ class _Group:
 
     @property
     def is_led(self) -> bool:
-        """Whether `commit` is a leader's. A new leader knows it only after a commit in its own term."""
+        """Whether the group has a leader, and `commit` is that leader's current commit index.
+
+        A new leader knows the commit index only after it has committed an entry of its own term.
+        """
         core = self.runtime.core
         is_current = self.commit > core.commit or core.log.matches(core.commit, core.term)
         return bool(core.leader) and is_current
 
     def note_conflicts(self, append: Append) -> None:
-        """Lower `own` to below the entries that an Append replaces. Those count as fetched, not as replayed."""
+        """Lower `own` if an Append overwrites entries from the node's own WAL.
+
+        The new entries at those indexes then count as fetched from the leader, and not as replayed from the WAL.
+        """
         if append.prev_index >= self.own:
             return
         core = self.runtime.core
@@ -91,7 +100,10 @@ class CatchUpMeter:
     """The catch-ups of one process."""
 
     def __init__(self, clock: Callable[[], int], path: Path | None = None) -> None:
-        """Begin the first catch-up. `clock` is the machine's. `path` gets the report until `started`."""
+        """Begin the first catch-up, which is the start of the process. `clock` is the machine's.
+
+        Until `started` is called, the node answers no requests, so the meter writes its report to the file `path`.
+        """
         self.check_at = 0
         """`before_turn` is needed only from this time on, so a node in step seldom pays for it."""
         self._clock, self._path = clock, path
@@ -114,7 +126,10 @@ class CatchUpMeter:
         self._final: ReturnSnapshot | None = None
 
     def report(self) -> ReturnSnapshot:
-        """Return the present catch-up, or else the last one."""
+        """Return the report of the catch-up that is under way, or else of the last one.
+
+        The report of a finished catch-up becomes final here, unless the node has just thawed and may open it again.
+        """
         if self._final is not None:
             return self._final
         if self.is_open:
@@ -141,7 +156,10 @@ class CatchUpMeter:
         self._charged_at = now
 
     def enter(self, phase: str, share: float | None = None) -> None:
-        """End the present phase now."""
+        """Charge the elapsed time to the current phase, and switch to `phase`, of which the fraction `share` is done.
+
+        While the node is starting, also write the report to its file, at most once in `PUBLISH_NS`.
+        """
         self._charge()
         self._phase, self._share = phase, share
         if self._path is not None and self._charged_at >= self._published_at + PUBLISH_NS:
@@ -157,9 +175,10 @@ class CatchUpMeter:
         self.enter(catch_up.READING_WAL, done / max(1, size))
 
     def read_snapshot(self, done: int, size: int) -> None:
-        """Note how many bytes of a snapshot have been read. Each file begins with 0, and ends with `size`."""
+        """Record that `done` of the `size` bytes of a snapshot file have been read. Each file begins with `done` 0."""
         if not self.is_open:
             return
+        # `_groups` is empty until the first turn. Before that, the node is reading its own snapshots as it starts.
         phase = catch_up.LOADING_SNAPSHOT if self._groups else catch_up.READING_SNAPSHOT
         self._bytes[phase] += max(0, done - self._read_bytes)
         self._read_bytes = done
@@ -169,7 +188,7 @@ class CatchUpMeter:
             self.enter(catch_up.STARTING)
 
     def started(self) -> None:
-        """Note that the node answers requests from now on."""
+        """Record that the node answers requests from now on, and remove the file that showed its progress until now."""
         path, self._path = self._path, None
         if path is not None:
             with contextlib.suppress(OSError):  # a quick start has written none
@@ -179,10 +198,14 @@ class CatchUpMeter:
     # ---- turns -------------------------------------------------------------------------------
 
     def before_turn(self, node: MultiRaft, messages: Sequence[Message], late_ns: int) -> None:
-        """Begin a catch-up if the messages of a turn show missing entries. The turn is `late_ns` late."""
+        """Inspect the messages of a turn, and begin a catch-up if they show that the node lacks entries.
+
+        The turn runs `late_ns` after its deadline. A long delay means that the process was frozen. This also sets
+        `check_at`, the time from which the caller must call again.
+        """
         now = self._clock()
         if late_ns > ABSENT_NS and not self.is_open:
-            self.report()  # the last catch-up is final
+            self.report()  # called for its effect: it makes the report of the last catch-up final
             self._thawed_until = now + ABSENT_NS
         if not self.is_open and self._shows_lack(node, messages, now):
             if self._final is None and now < self._thawed_until:
@@ -213,8 +236,10 @@ class CatchUpMeter:
                     return True
             elif is_thawed or (was_silent and isinstance(message, Append)):
                 was_silent = False  # only the first Append after a silence counts
+                # The log's last entries are sure to match the leader's only if they are from the leader's term.
                 log = group.core.log
                 held = log.last_index if log.last_term == message.term else group.core.commit
+                # An Append that fits the log, and has no committed entries to deliver, shows that nothing is missing.
                 is_in_step = isinstance(message, Append) and (
                     message.commit <= message.prev_index
                     and log.matches(message.prev_index, message.prev_term)
@@ -224,7 +249,7 @@ class CatchUpMeter:
         return node.snapshot_transfer is not None and node.snapshot_transfer.fetch is not None
 
     def _take(self, node: MultiRaft, messages: Sequence[Message]) -> None:
-        """Note each group's newest commit index and offered snapshot, from its leader's messages."""
+        """Track any new groups, and record the commit index and the snapshot that each group's leader announces."""
         for number in node.groups.keys() - self._groups.keys():
             new = node.groups[number]
             own = new.core.log.last_index
@@ -247,6 +272,8 @@ class CatchUpMeter:
         self._count_entries()
         fetch = self._count_snapshots(node)
         groups = self._groups.values()
+        # The first case that applies to any group decides: loading a snapshot, fetching one, replaying the node's own
+        # WAL, waiting for an offered snapshot, and last fetching entries.
         if any(group.runtime.applied < group.runtime.snapshot_index for group in groups):
             is_begun = self._phase == catch_up.LOADING_SNAPSHOT
             self.enter(catch_up.LOADING_SNAPSHOT, self._share if is_begun else 0)
@@ -266,6 +293,7 @@ class CatchUpMeter:
             left = sum(group.commit - group.done for group in groups if group.runtime.core.leader)
             is_led = all(self._groups[number].is_led for number in range(node.key_groups))
             if is_led and (not left or self._ends_last_round()):
+                # The node has caught up.
                 self.enter(self._phase, 1)
                 self.is_open = False
             elif left:
@@ -278,7 +306,10 @@ class CatchUpMeter:
         self.enter(phase, self._entries[phase] / (self._entries[phase] + entries_left))
 
     def _count_entries(self) -> None:
-        """Count the newly applied entries as fetched or replayed, and charge the turn to the larger part."""
+        """Count the newly applied entries and their bytes, as fetched from the leader or replayed from the own WAL.
+
+        The time of the turn goes to whichever of these two phases had more entries, unless a snapshot is under way.
+        """
         for group in self._groups.values():
             runtime = group.runtime
             if not (count := runtime.applier.entries - group.entries):
@@ -296,7 +327,10 @@ class CatchUpMeter:
                 self._phase = max(parts, key=parts.__getitem__)
 
     def _count_snapshots(self, node: MultiRaft) -> Fetch | None:
-        """Return the snapshot that is on its way. One that was given up does not count."""
+        """Update the counts of fetched snapshots and their bytes, and return the fetch that is under way, if any.
+
+        A fetch that failed or was abandoned does not count.
+        """
         last = self._fetch
         fetch = node.snapshot_transfer.fetch if node.snapshot_transfer else None
         if last and last is not fetch and last.sink.done and last.sink.done.error is None:
@@ -307,7 +341,10 @@ class CatchUpMeter:
         return fetch
 
     def _ends_last_round(self) -> bool:
-        """Begin the next round if every group has reached its goal. Tell whether the catch-up may end with that."""
+        """Begin the next round if every group has reached its goal, the commit index at the start of this round.
+
+        Return True if the catch-up may end: more than `ROUNDS` rounds are complete, and the last one was short.
+        """
         if any(group.done < min(group.goal, group.commit) for group in self._groups.values()):
             return False
         began_at = self._round_at

@@ -10,7 +10,7 @@ from wal.faults.emulated_disk import EmulatedDisk
 
 
 def with_disk_use(snapshot: NodeSnapshot, disk: EmulatedDisk) -> NodeSnapshot:
-    """Fill `hardware.disk`, and keep the counters of the NIC."""
+    """Return `snapshot` with the counters of the emulated disk added, or unchanged if no disk is emulated."""
     if not disk.is_on:
         return snapshot
     return replace(snapshot, hardware=replace(snapshot.hardware or HardwareUse(), disk=disk.use()))

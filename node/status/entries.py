@@ -35,7 +35,10 @@ class NewestEntries:
         self._burst_at: int | None = None
 
     def words(self, core: Core, now: int) -> tuple[str, ...]:
-        """Return the value of `GroupSnapshot.contents`."""
+        """Return a short description of each of the newest entries of group 0, oldest first; "" for an unknown one.
+
+        Return nothing for other groups, or while the log grows too fast for a person to read it.
+        """
         if core.config.group != _GROUP:
             return ()
         log = core.log
@@ -46,6 +49,7 @@ class NewestEntries:
         if is_busy and not core.quiescent:  # the row of a quiescent group is made only once
             return ()
         words: list[str] = []
+        # Walk backwards through the log, batch by batch. The cache keeps only the batches that this call uses.
         before, self._known = self._known, {}
         while len(words) < ENTRIES_MAX and (meta := log.batch_of(log.last_index - len(words))):
             self._known[meta] = before.get(meta) or self._read(meta)
@@ -53,7 +57,11 @@ class NewestEntries:
         return tuple(words[-ENTRIES_MAX:]) if any(words) else ()
 
     def _read(self, meta: BatchMeta) -> list[str]:
-        """Describe the last entries of a batch; none if the store gets it only in the next turn."""
+        """Read a batch from the store, and describe its last `ENTRIES_MAX` entries.
+
+        The descriptions are empty strings if the batch is too large or damaged. The list is empty if the store does
+        not have the batch yet, so that the next call tries again.
+        """
         unknown = [""] * min(meta.count, ENTRIES_MAX)
         if meta.size > BATCH_BYTES_MAX:
             return unknown
@@ -67,6 +75,7 @@ class NewestEntries:
             return unknown  # a status must not end the node; Raft reports damage when it needs the batch
         if batch.meta != meta:
             return []
+        # The body begins with the length of each entry, in 4 bytes each. The entries follow.
         ends = accumulate(struct.unpack_from(f"<{meta.count}I", body), initial=4 * meta.count)
         return [entry_words(body[start:end]) for start, end in list(pairwise(ends))[-ENTRIES_MAX:]]
 
@@ -78,7 +87,8 @@ def entry_words(entry: Buffer) -> str:
 
 
 def _short(raw: Buffer) -> str:
-    """Return the start of a text, or the size of anything else."""
+    """Return a key or a value for display: its first characters if they are printable, or else its size."""
+    # A UTF-8 character has up to 4 bytes. One more character shows whether the text must be cut.
     text = bytes(raw[: 4 * CHARACTERS_MAX + 4]).decode(errors="surrogateescape")
     if not text[:CHARACTERS_MAX].isprintable():
         return f"({len(raw)} B)"

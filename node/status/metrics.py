@@ -216,6 +216,7 @@ class LagSnapshot:
     is_caught_up: bool
 
     def __str__(self) -> str:
+        """Return a text like "needs 1.5 s to fetch". Only times below 2 s have a decimal."""
         seconds = self.ms / 1000
         time = f"{seconds:.{int(seconds < 2)}f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
         work = {"apply": "apply", "disk": "store"}.get(self.cause, "fetch")
@@ -428,7 +429,10 @@ class WritesSnapshot:
 
 
 def find_group(groups: Sequence[GroupSnapshot], group: int) -> GroupSnapshot | None:
-    """Return the status of one group. Only the groups of partitions can be away from the place of their number."""
+    """Return the status of one group, or None.
+
+    A group's number is usually its index in the list. The groups of partitions may be elsewhere, and need a search.
+    """
     if 0 <= group < len(groups) and groups[group].group == group:
         return groups[group]
     return next((part for part in reversed(groups) if part.group == group), None)
@@ -502,6 +506,7 @@ Sample = tuple[MetricSpec, dict[str, str], int | float]
 def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
     """Yield every metric of a snapshot whose value is known, for exporters."""
     for spec in CATALOGUE:
+        # A real server, such as etcd, reports only some of the metrics.
         if snapshot.server is not None and not snapshot.server.reports(spec.section, spec.field):
             continue
         for labels, part in _parts(snapshot, spec.section):
@@ -510,6 +515,7 @@ def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
 
 
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:
+    """Yield each object of a snapshot that has the fields of `section`, with the labels that identify it."""
     if section == "node":
         yield {}, snapshot
     elif section in ("wal", "traffic", "compression", "map", "writes", "disk", "dlog"):

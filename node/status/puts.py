@@ -43,6 +43,7 @@ class PutQuery(msgspec.Struct, frozen=True):
 
     def matches(self, entry: Buffer) -> bool:
         """Tell whether an entry is this put."""
+        # Cheap checks of the size and the key come first, so that few entries are decoded and hashed.
         overhead = len(entry) - len(self.key) - self.value_bytes
         if not 0 < overhead <= _OVERHEAD_BYTES_MAX or self.key not in bytes(entry):
             return False
@@ -77,7 +78,10 @@ class PutAnswer(msgspec.Struct, frozen=True):
 
 
 def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Effects) -> PutAnswer:
-    """Search a part of a group's log."""
+    """Search a group's log from `query.start` for the entries that match a put, up to the limits of one answer.
+
+    A put may be in the log several times, if its client has repeated it. The answer says where to continue.
+    """
     core = group.core
     copies: list[Copy] = []
     start = max(query.start, core.log.start.index + 1)
@@ -101,6 +105,7 @@ def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Eff
                     is_committed = index <= core.commit
                     copies.append(Copy(index, meta.term, position, is_committed, effects.of(index)))
         end = meta.last_index + 1
+    # An entry that is not yet both applied and durable may still change its state, so the next query covers it again.
     settled = min(group.applied, core.durable_index)
     following = max(start, min(end, settled + 1))
     return PutAnswer(copies[:COPIES_MAX], following, has_gap, end > core.log.last_index)

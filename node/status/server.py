@@ -88,7 +88,7 @@ class ServerSnapshot:
     """None behind the proxy."""
 
     def reports(self, section: str, field: str) -> bool:
-        """Tell whether the metric of this name has a true value."""
+        """Tell whether the real server supplies the metric `field` of `section`. Other fields hold only defaults."""
         if section == "wal":
             return "wal" in self.known and field in WAL_FIELDS
         return (

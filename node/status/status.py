@@ -54,7 +54,11 @@ class FileBytes:
         self._data = self._zeros = 0
 
     def divide(self, writes: WritesSnapshot) -> WritesSnapshot:
-        """Add `prepared_bytes`. While zeros are being written, data waits for the next status."""
+        """Return `writes` with `prepared_bytes`: the part of `file_bytes` that is zeros, written to preallocate files.
+
+        `ZEROS_WRITTEN` counts a write before the kernel does, so their difference can fall for a moment. The counter
+        of data then keeps its old value. A negative `file_bytes` means unknown.
+        """
         if writes.file_bytes < 0:
             return writes
         self._data = max(self._data, writes.file_bytes - max(self._zeros, ZEROS_WRITTEN.total))
@@ -124,7 +128,7 @@ def snapshot(
 
 
 def writes_snapshot(node: MultiRaft, file_bytes: int = -1) -> WritesSnapshot:
-    """Return the writes of clients. A simulated node has no files of its own."""
+    """Return the counts and latencies of client writes. `file_bytes` is -1 if unknown, as for a simulated node."""
     meter = node.meter
     led = [group for group in node.table.active.values() if group.core.leadership is not None]
     p50_ns, p99_ns = meter.times.quantiles(0.5, 0.99)
@@ -146,11 +150,15 @@ def links(
     *,
     crossing: Callable[[int], tuple[int, ...]] = lambda _: (),
 ) -> tuple[LinkSnapshot, ...]:
-    """Return what is known about the connection to each peer."""
+    """Return, for each peer, how long it has been silent and its round-trip time; -1 if unknown.
+
+    `crossing` returns the groups whose Appends to a peer are slow but still moving.
+    """
     found = []
     for peer in detector.peers:
         heard_ago_ns, excused_ns = -1, 0
         if (contact := detector.contacts.get(peer)) is not None:
+            # The detector moves `contact` past the last real arrival to excuse a silence, as of a quiescent peer.
             arrival = min(contact, detector.arrivals.get(peer, contact))
             heard_ago_ns, excused_ns = max(0, now - arrival), contact - arrival
         rtt_ns = -1 if (took := detector.round_trip(peer, now)) is None else took
@@ -161,7 +169,10 @@ def links(
 
 
 def row_key(group: GroupRuntime) -> tuple[int, ...] | None:
-    """Return a value that stays equal while a quiescent group does not change; None for an active group."""
+    """Return a fingerprint of a quiescent group. While it stays equal, the group's status need not be built again.
+
+    Return None for an active group, whose status is built every time.
+    """
     core = group.core
     if not core.quiescent:
         return None
@@ -214,15 +225,17 @@ def group_row(
 
 
 def _lags(leader: NodeId, tenure: Tenure) -> tuple[LagSnapshot, ...]:
+    """Return how far each member is behind, as the leader sees it. Members that are not behind are left out."""
     found = []
     for node in (leader, *tenure.peers):
+        # The leader is not among its peers. Its own readiness is in `tenure` itself.
         if (lag := tenure.peers.get(node, tenure).readiness.lag) is not NO_LAG:
             found.append(_lag_snapshot(node, lag))
     return tuple(found)
 
 
 def own_lag(node: MultiRaft, now: int) -> LagSnapshot | None:
-    """Return `NodeSnapshot.lag`."""
+    """Return this node's own estimate of its worst lag, or None if it has no lag to report."""
     policy = node.groups[GroupId(0)].policy
     lag = policy.own_lags.worst(now)
     return _lag_snapshot(policy.core.config.node, lag) if lag.ns else None
@@ -247,7 +260,9 @@ def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnap
 
 
 def _map(node: MultiRaft, source: StatusSource) -> MapSnapshot:
+    """Return the statistics of the key-value store. Keys and sizes are sums; the other numbers are group 0's."""
     machines = [cast("KeyValueMachine", group.machine) for group in node.groups.values()]
+    # The key-value groups come first. The other groups have machines of another type.
     del machines[node.key_groups :]
     engines = [machine.disk.engine.stats() for machine in machines if machine.disk]
     return MapSnapshot(

@@ -49,14 +49,17 @@ class RowTable:
         key: Callable[[GroupRuntime], tuple[int, ...] | None],
         snapshot: Callable[[GroupRuntime, int], GroupSnapshot],
     ) -> None:
-        """Take two functions: one tells whether a group is unchanged (None: unknown), one makes its row."""
+        """`snapshot` builds the status of a group. `key` returns a fingerprint with which that work can be skipped.
+
+        A group is unchanged while its fingerprint stays equal. A fingerprint of None says nothing.
+        """
         self.token = 0
         self._key = key
         self._snapshot = snapshot
         self._rows: dict[int, _Row] = {}
 
     def check(self, groups: Mapping[GroupId, GroupRuntime], now: int) -> None:
-        """Update the rows of all groups, and give this state a new token."""
+        """Bring the row of each group up to date, and mark the rows that changed with a new token."""
         self.token += 1
         rows, key_of = self._rows, self._key
         for number, group in groups.items():
@@ -75,6 +78,7 @@ class RowTable:
 
 
 def _encoded(group: GroupSnapshot) -> list[Any]:
+    """Return a group's status as a row: its values in the order of `ROW_FIELDS`, with the peers as nested rows."""
     values = list(_row_values(group))
     values[-1] = [_peer_values(peer) for peer in group.peers]
     if group.lags:
@@ -86,7 +90,10 @@ assert ROW_FIELDS[-1] == "peers", "the encoder replaces the last field"
 
 
 def encode_status(own: NodeSnapshot, rows: RowTable, since: object, at_ns: int) -> dict[str, Any]:
-    """Return what changed after the answer `since`; all rows if `since` is unknown."""
+    """Return the answer to `status`: the node's own fields, and the rows that changed after the answer `since`.
+
+    If `since` is not the token of an earlier answer, the answer has all rows.
+    """
     known = since if type(since) is int and 0 < since < rows.token else 0
     return own.encode() | {
         "at_ns": at_ns,

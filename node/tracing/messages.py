@@ -5,6 +5,9 @@ only while somebody watches. A trace that fills up refuses the frequent notes fi
 note of its own. A note holds no bytes of entries. `cluster.emulator.status.message_log` joins the notes of all nodes.
 
 Votes and rejections are reported in the same turn, so they survive a kill. A reader watches by renewing a lease of 3 s.
+
+A *note* is one record of the trace. A *gap* is a note that counts missing notes. A *remark* is what a Raft core says
+about an action of its own, or about the reason for a reply. A *guest* is a user's program that runs as a node.
 """
 
 from __future__ import annotations
@@ -105,7 +108,10 @@ class MessageTrace:
         self._number = 0
 
     def watch(self, for_ns: int) -> None:
-        """Note everything for this time from now. A report is due, even without notes."""
+        """Record the frequent messages too, for the next `for_ns`.
+
+        This also schedules a report for the end of the pause after the previous one, even if there are no notes.
+        """
         self._watched_until = self._true_ns() + for_ns
         self._check()
         self.next_ns = self._rested_ns
@@ -123,7 +129,7 @@ class MessageTrace:
     # ---- notes -----------------------------------------------------------------------------
 
     def chosen(self, messages: Iterable[Message]) -> Iterable[Message]:
-        """Return the messages that are noted now. This is all that an unwatched append costs."""
+        """Return the messages that should be recorded: all while somebody watches, and otherwise only the rare ones."""
         if self.watched:
             return messages
         rare = []
@@ -141,9 +147,9 @@ class MessageTrace:
         why: str = "",
         duplicate: bool = False,
     ) -> int:
-        """Note a message, or one copy of it, before it leaves. Return its number; 0 if it is not noted.
+        """Record a message, or one copy of it, before it leaves. Return its number for `update`; 0 if unrecorded.
 
-        A held message always gets a number.
+        A held message gets a number even if the trace is full, because a person delivers or drops it by that number.
         """
         rare = state == "held" or _is_rare(message)
         if not (rare or self.watched):
@@ -153,6 +159,7 @@ class MessageTrace:
             return 0
         self._number += 1
         if len(self._notes) < NOTES_MAX:
+            # If the message is a reply, the core may have remarked why it answered in this way.
             known = self._reasons.get(id(message))
             note = Note(
                 "sent",
@@ -215,7 +222,11 @@ class MessageTrace:
             self._notes.append(Note("did", self._true_ns(), 0, kind, 0, group, fields, reason))
 
     def take_remarks(self) -> None:
-        """Note what the cores have remarked."""
+        """Move the waiting remarks of the Raft cores into the trace.
+
+        An action becomes a note at once. The explanation of a reply is kept until `sent` records that reply. Remarks
+        that the cores had no room for become a gap.
+        """
         remarks = self.remarks
         if remarks.overflow:
             self._note_gap(remarks.overflow)
@@ -230,7 +241,11 @@ class MessageTrace:
                 self.did(remark.kind, remark.group, remark.fields, remark.reason)
 
     def _has_room(self, *, rare: bool) -> bool:
-        """Schedule the report for a new note, and tell whether the note fits. If not, count it in a gap."""
+        """Schedule the report for a new note, and tell whether the note fits. If not, count it in a gap.
+
+        A rare note, or a full batch, is reported as soon as the pause after the last report ends (`_rested_ns`). The
+        first frequent note waits `frequent_ns` for others.
+        """
         if rare:
             self.next_ns = min(self.next_ns, self._rested_ns)
         elif self.next_ns == FOREVER:
@@ -253,7 +268,11 @@ class MessageTrace:
     # ---- reports ---------------------------------------------------------------------------
 
     def report(self, incarnation: int, send: Callable[[Report], bool]) -> bool:
-        """Offer the oldest notes to `send`. They stay in the message trace unless it returns True, which this returns."""
+        """Pass one batch of the oldest notes to `send`, schedule the next report, and return the result of `send`.
+
+        The notes are removed only if `send` returns True. A pause follows each attempt, which limits the rate of
+        notes.
+        """
         self._check()
         now, notes = self._true_ns(), self._notes
         taken = list(islice(notes, BATCH_MAX))
@@ -290,6 +309,7 @@ def thinned(report: Report) -> Report:
 
 
 def _is_rare_note(note: Note) -> bool:
+    """Tell whether a note is rare, like that of a vote or a held message. `thinned` keeps only such notes."""
     if note.what == "did":
         return note.kind not in _ROUTINE_DEEDS
     is_refusal = note.kind == AppendReply.__name__ and not note.fields.get("ok", True)
@@ -318,6 +338,7 @@ def _group_of(message: Message) -> int | None:
 def fields_of(message: Message) -> dict[str, Any]:
     """Return a message's fields without its addresses. Of its payload, only indexes and the size remain."""
     if isinstance(message, GuestMessage):
+        # The line is `{"src":…,"dest":…,"body":…,"id":…}`. Cut it at these keys, instead of parsing a large body.
         before, _, rest = bytes(message.parts[0]).partition(b',"dest":')
         body, _, number = rest.partition(b',"body":')[2].rpartition(b',"id":')
         src = excerpt(before.removeprefix(b'{"src":').strip(b'"'))

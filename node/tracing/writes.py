@@ -6,6 +6,8 @@ collects the traces, and joins those of a leader and its followers (`cluster.emu
 
 The log, the transport and the groups call the tracer only while `stride` is set or a trace is `open`. The Raft core
 and the simulator never use it. Times are those of the machine's monotonic clock, which no fault changes.
+
+A trace is *open* until its entry has passed the last stage. A *hop* is the part of a trace that concerns one peer.
 """
 
 from __future__ import annotations
@@ -117,7 +119,10 @@ class WriteTracer:
         self._done: list[Trace] = []
 
     def take(self, stride: int, now: int) -> object:
-        """Trace one write in `stride` from now on, and return the traces that have ended since the last call."""
+        """Set the stride, and return the traces that have finished since the last call, as plain values.
+
+        Also discard the open traces that are older than `OPEN_NS_MAX`, because they may never finish.
+        """
         done = self._done
         self._done = []
         self.stride = stride
@@ -132,7 +137,11 @@ class WriteTracer:
         *,
         gathers: bool,
     ) -> None:
-        """Begin the traces of a batch (group, term, first and last index) that the log gets as request `number`."""
+        """Open a trace for each sampled entry of a batch, up to `OPEN_MAX` open traces.
+
+        `batch` is the group, the term, and the first and last index. The log gets it as request `number`. `syncs` is
+        the log's count of syncs so far and their total time. `gathers` says whether the log may wait for more writes.
+        """
         group, term, first, last = batch
         now, stride = self._clock(), self.stride
         first_sampled = first + -first % stride  # the next multiple of the stride
@@ -142,11 +151,16 @@ class WriteTracer:
             self.open += (_Open(trace, number, syncs),)
 
     def stored(self, number: int, syncs: tuple[int, int]) -> None:
-        """The log has completed its requests up to `number`. `syncs` are its totals. The log's thread."""
+        """Record that the log has completed its requests up to `number`. Runs on the log's thread.
+
+        `syncs` is the log's count of syncs so far and their total time. The growth of both gives the time of one
+        sync.
+        """
         now = self._clock()
         for traced in self.open:
             trace = traced.trace
             if number < traced.number:
+                # The entry still waits behind earlier writes, so its own write begins now at the earliest.
                 trace.disk_free, traced.syncs = now, syncs
             elif not trace.stored:
                 # A request with several batches may need a sync for each. Only one is this entry's own.
@@ -156,7 +170,7 @@ class WriteTracer:
                 trace.stored = now
 
     def received(self, messages: Iterable[Message]) -> None:
-        """Note when messages were read, and which traced entries a follower has confirmed with them."""
+        """Record when `messages` were read. For a follower's acknowledgement of a traced entry, complete that hop."""
         self._received = now = self._clock()
         for traced in self.open:
             trace = traced.trace
@@ -166,20 +180,25 @@ class WriteTracer:
                     hop.answered = now
 
     def handed(self, messages: Iterable[Message]) -> None:
-        """Begin a hop for each message that carries or confirms a traced entry. The transport has just got them."""
+        """Begin a hop for each message that carries or acknowledges a traced entry, as the transport gets it."""
         now = self._clock()
         for traced in self.open:
             trace = traced.trace
             for message in messages:
                 if (is_append := _carries(message, trace)) or _confirms(message, trace):
-                    if hop := trace.hops.get(message.to):  # only a fault loses a local message
+                    if hop := trace.hops.get(message.to):
+                        # This is a repeat. If the first message was delayed or never left, a fault is the cause,
+                        # so the time counts as the network's.
                         hop.is_far |= hop.was_delayed or not hop.left
                     else:
                         trace.hops[message.to] = Hop(now, has_waited=is_append and traced.sends > 0)
             traced.sends += 1
 
     def left(self, message: Message, *, is_far: bool, was_delayed: bool = False) -> None:
-        """A message goes into its socket. A follower's reply ends its trace."""
+        """Record that a message enters its socket, in the hops of the traced entries that it carries or acknowledges.
+
+        On a follower, the acknowledgement is the last stage, and finishes the trace. `Hop` explains the two flags.
+        """
         ended = []
         for traced in self.open:
             hop = traced.trace.hops.get(message.to)
@@ -194,7 +213,10 @@ class WriteTracer:
             self._end(ended)
 
     def applied(self, batch: Applied) -> None:
-        """Find the request of each traced entry in a leader's batch. The leader's own entries have none."""
+        """Record that the leader has applied a batch, and link each traced entry in it to the client's request.
+
+        An entry that no client asked for gets no reply, so its trace is discarded.
+        """
         for traced in self.open:
             trace = traced.trace
             place = trace.index - batch.base
@@ -203,6 +225,7 @@ class WriteTracer:
             trace.applied, trace.revision = self._clock(), batch.outcomes[place].revision
             trace.was_held, trace.quorum = batch.was_held, batch.quorum
             trace.needs_own_copy = batch.needs_own_copy
+            # The requests fill the batch in order, each with its number of `entries`.
             for client, request_id, entries, arrived_ns in batch.askers:
                 if place < entries:
                     traced.client, trace.request_id, trace.arrived = client, request_id, arrived_ns
@@ -212,7 +235,7 @@ class WriteTracer:
                 self.open = tuple(x for x in self.open if x is not traced)
 
     def replied(self, client: bytes, request_id: int) -> None:
-        """The leader sends the reply to a request, which ends the traces of its entries."""
+        """Record that the leader sends its reply to a request, and finish the traces of that request's entries."""
         ended = []
         for traced in self.open:
             if traced.trace.request_id == request_id and traced.client == client:

@@ -205,18 +205,23 @@ class AdminChannel:
 
     @property
     def next_ns(self) -> int:
-        """When the standing request gets its next reply, or notes are due; `FOREVER` if neither."""
+        """When the next periodic status or the next report of the message trace is due; `FOREVER` if neither is."""
         notes_ns = self._message_trace.next_ns if self._message_trace and self._reader else FOREVER
         if self._standing is None:
             return notes_ns
         interval = self._standing.interval_ns
+        # The first multiple of the interval after the last call of `push`.
         status_ns = (self._turned_ns // interval + 1) * interval
         return status_ns if notes_ns == FOREVER else min(notes_ns, status_ns)
 
     def serve_trace(self, message_trace: MessageTrace, incarnation: int) -> None:
-        """Add the verb `messages`, for the message trace of the process `incarnation`."""
+        """Add the verb `messages`, with which the supervisor subscribes to the node's message trace.
+
+        Each report carries `incarnation`, the number that identifies this process.
+        """
 
         def watch(args: Mapping[str, Any], _: int) -> bool:
+            """Make the trace record the frequent messages too, for the next `watch_ns`."""
             watch_ns = args.get("watch_ns", 0)
             if type(watch_ns) is not int:
                 raise AdminError("messages: `watch_ns` must be an integer")
@@ -228,9 +233,9 @@ class AdminChannel:
         self._verbs["messages"] = watch
 
     def report_notes(self, *, last: bool = False) -> bool:
-        """Send the message trace's notes if they are due, and tell whether they were. Call this after every turn.
+        """Send the subscriber a report of the message trace if one is due. Return whether one was due.
 
-        `last`: the process ends, so all notes are due.
+        Call this after every turn. With `last`, the process is about to end, so send all notes without any pause.
         """
         message_trace = self._message_trace
         if message_trace is None or not self._reader or message_trace.next_ns == FOREVER:
@@ -246,10 +251,10 @@ class AdminChannel:
         return self._send(self._reader, Reply(REPORT_NUMBER, True, msgspec.to_builtins(report)))
 
     def push(self, now: int) -> bool:
-        """Answer the standing request if it is due, and tell whether it was.
+        """Answer the standing `status` request if a new multiple of its interval has passed. Return whether it did.
 
-        Call this before a turn, at the latest when `next_ns` has come, and before `handle_ready`.
-        `now` is a time after which no message was received.
+        A request that has lapsed is forgotten. Call this before a turn and before `handle_ready`, at the latest when
+        `next_ns` has come. The caller must have received no message after `now`.
         """
         before = self._turned_ns
         self._turned_ns = now
@@ -262,6 +267,7 @@ class AdminChannel:
         instant = now // standing.interval_ns * standing.interval_ns
         if instant <= before:
             return False
+        # A short interval means that somebody watches the cluster, which keeps the node from quiescing.
         if standing.interval_ns < _ROUTINE_NS:
             self.uses += 1
         self._answer(standing.client, standing.request, instant)
@@ -287,11 +293,14 @@ class AdminChannel:
                 self.malformed += 1
                 continue
             self.requests += 1
+            # `parts[0]` is the sender's identity. The sender of `messages` gets all later reports of the trace.
             if request.verb == "messages":
                 self._reader = parts[0]
             if request.verb == "status" and "interval_ns" in request.args:
                 self._stand(parts[0], request, now)
             else:
+                # The supervisor renews its subscription by itself. Any other request shows that somebody uses the
+                # node.
                 is_routine = request.verb == "messages" and not request.args.get("watch_ns")
                 if not is_routine:
                     self.uses += 1
@@ -299,7 +308,10 @@ class AdminChannel:
         return REQUESTS_PER_TURN
 
     def _stand(self, client: bytes, request: Request, now: int) -> None:
-        """Replace the standing request. One with a wrong interval is counted as malformed, and ignored."""
+        """Make `request` the standing request, which `push` answers periodically until it lapses.
+
+        A request with an invalid interval is counted as malformed, and ignored.
+        """
         interval = request.args["interval_ns"]
         if type(interval) is not int or interval < INTERVAL_NS_MIN:
             self.malformed += 1
@@ -307,6 +319,7 @@ class AdminChannel:
         self._standing = _Standing(client, request, interval, now + interval + LAPSE_NS)
 
     def _answer(self, client: bytes, request: Request, at_ns: int) -> None:
+        """Run a request and send its reply. Count a refusal, and a reply that could not be sent."""
         answer = self._reply_to(request, at_ns)
         if not answer.ok:
             self.refused += 1
@@ -314,6 +327,7 @@ class AdminChannel:
             self.dropped += 1
 
     def _send(self, client: bytes, answer: Reply) -> bool:
+        """Send a reply without blocking. Return False if it could not be queued."""
         reply = encode_reply(answer)
         try:
             send_parts(self._socket, (client, reply))
@@ -386,20 +400,22 @@ class AdminPool:
         ]
 
     def request(self, node: int, verb: str, args: Mapping[str, Any] | None = None) -> int | None:
-        """Send a request; return its number, or None if the node cannot be reached now."""
+        """Send a request, and return the number that its reply will carry; None if the node cannot be reached now."""
         self._number += 1
         frame = encode_request(self._number, verb, args)
         try:
             self._dialers[node].socket.send(frame, zmq.NOBLOCK)
         except zmq.Again:
+            # The connection may be broken for good, so let the dialer check and reconnect.
             self._dialers[node].maintain()
             return None
         return self._number
 
     def receive(self, ready: Container[object] | None = None) -> Iterator[NodeReply]:
-        """Yield the replies that have arrived.
+        """Yield the replies that have arrived, and reconnect to nodes where that is due. Malformed replies are counted.
 
-        If `ready` is given, only those sockets are read, each up to `REPLIES_PER_TURN`; poll again for the rest.
+        `ready` holds the sockets that a poll found readable. Only those are read, each up to `REPLIES_PER_TURN`, so
+        the caller polls again for the rest. Without `ready`, every socket is read until it is empty.
         """
         for node, dialer in self._dialers.items():
             if ready is None or dialer.monitor in ready:

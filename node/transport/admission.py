@@ -46,7 +46,10 @@ def shut_path(path: Path) -> Path:
 
 
 def has_socket(path: Path) -> bool:
-    """Tell whether a guarded socket still has its file. It may be renamed between two checks, so there are three."""
+    """Tell whether a socket's file exists, under its usual name or under the name that it has while it is shut.
+
+    The thread may rename the file back between the first two checks, so the usual name is checked again.
+    """
     return path.exists() or shut_path(path).exists() or path.exists()
 
 
@@ -87,9 +90,13 @@ class Admission:
         self._thread.start()
 
     def close(self) -> None:
-        """End the thread. Call this on the thread that owns the sockets, before it closes them."""
+        """End the thread, and give each renamed socket file its name back.
+
+        Call this on the thread that owns the sockets, before it closes them.
+        """
         for listener in self._listeners:
             listener.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
+        # This wakes the thread, which then returns.
         self._end()
         self._thread.join()
         for listener in self._listeners:
@@ -117,7 +124,7 @@ class Admission:
                     _drain(listener.monitor)
 
     def _check(self) -> None:
-        """Close or open each socket, depending on the descriptors in use."""
+        """Shut each socket to new connections while too many descriptors are in use, and reopen it afterwards."""
         used = descriptors_in_use(self._limit)
         for listener in self._listeners:
             shut_at, open_below = self._thresholds(listener.share)
@@ -131,16 +138,16 @@ class Admission:
             self._tell(f"{listener.path.name} {change}: {used} of {self._limit} descriptors in use")
 
     def _thresholds(self, share: float) -> tuple[int, int]:
-        """Return the descriptors in use at which a socket closes, and below which it opens again.
+        """Return the number of descriptors in use at which a socket shuts, and the number below which it reopens.
 
-        The gap between the two keeps a socket from closing and opening all the time.
+        The first is normally the socket's `share` of the process's limit. The second is a little lower, so that the
+        socket does not shut and reopen all the time.
         """
         allowed = int(self._limit * share)
         spare = int(NODE_SPARE * share)
         own = min(self._own(), self._limit - NODE_SPARE)
-        if (
-            own > 0 and own + spare > allowed
-        ):  # under a low limit, the process itself uses up the share
+        # Under a low limit, the process's own descriptors use up the share. Then allow some spare ones beyond them.
+        if own > 0 and own + spare > allowed:
             return own + spare, own + spare * 7 // 8
         return allowed, allowed * 7 // 8
 
@@ -154,8 +161,8 @@ class Admission:
 
 
 def _monitor_of(context: zmq.Context[Any], socket: Socket, path: Path) -> Socket:
-    """Return the monitor that reports each accepted connection."""
-    # An earlier process was killed while its socket was closed.
+    """Return a monitor socket, on which ZeroMQ reports each connection that `socket` accepts."""
+    # Remove the renamed file that an earlier process leaves if it is killed while its socket is shut.
     shut_path(path).unlink(missing_ok=True)
     address = f"inproc://admission-{path.name}"
     socket.monitor(address, zmq.EVENT_ACCEPTED)
@@ -167,6 +174,7 @@ def _monitor_of(context: zmq.Context[Any], socket: Socket, path: Path) -> Socket
 
 
 def _drain(monitor: Socket) -> None:
+    """Discard up to `EVENTS_PER_POLL` events of a monitor. They serve only to wake the thread."""
     with contextlib.suppress(zmq.Again):
         for _ in range(EVENTS_PER_POLL):
             monitor.recv_multipart(zmq.NOBLOCK)

@@ -29,7 +29,7 @@ class ClientSocket:
     """The ROUTER to which clients connect."""
 
     def __init__(self, router: Socket, mark_used: Callable[[], object]) -> None:
-        """`mark_used` tells the `node.transport.waiter` that the ROUTER's descriptor may hide a message."""
+        """`mark_used` tells the main loop that the ROUTER was used, which can hide a message from its poll."""
         self.unsent = ReplyQueues(router)
         self.due_ns = FOREVER
         """When `receive` has work even if the ROUTER is not readable, on the machine's clock."""
@@ -40,9 +40,9 @@ class ClientSocket:
         self._put_back: list[ClientMessage] = []
 
     def receive(self) -> Sequence[ClientMessage]:
-        """Return the messages that have arrived, up to the limits of one turn.
+        """Return the messages that `put_back` has kept, and then the new ones, up to the limits of one turn.
 
-        The ROUTER also signals when a full queue has room again, so this retries the replies that wait.
+        The ROUTER also signals when a client's full queue has room again, so this also retries the unsent replies.
         """
         inbox = drain(self._router, REQUESTS_BYTES_PER_TURN_MAX)
         self.frames_in += inbox.frames
@@ -72,7 +72,7 @@ class ClientSocket:
         return gone
 
     def send_unsent(self) -> None:
-        """Send the waiting replies that have room now."""
+        """Send the queued replies whose clients have room again, and schedule another attempt if some remain."""
         self.unsent.flush()
         self._mark_used()
         if self.unsent.clients:
@@ -106,7 +106,11 @@ class MeteredClientSocket:
         return NEVER if self._arrived else self._socket.due_ns
 
     def receive(self) -> Sequence[ClientMessage]:
-        """Put the new messages into the NIC, and return those that have passed it."""
+        """Put the new requests into the emulated NIC, and return those that have passed it.
+
+        A client whose identity marks it as unmetered bypasses the NIC. A request is dropped if the NIC's queue is
+        full.
+        """
         for client, parts in self._socket.receive():
             if client.startswith(_UNMETERED):
                 self._arrived.append((client, parts))
@@ -120,7 +124,11 @@ class MeteredClientSocket:
         return arrived
 
     def send(self, replies: Sequence[AddressedReply]) -> None:
-        """Put each reply into the NIC, which passes it to the socket later."""
+        """Put each reply into the emulated NIC, which passes it to the socket later.
+
+        Replies to unmetered clients bypass the NIC. A reply is dropped if the NIC's queue is full, or if it
+        duplicates a large reply that is still in the NIC.
+        """
         for client, parts in replies:
             if not self._nic.is_used or client.startswith(_UNMETERED):
                 self._leave(client, parts)
@@ -133,7 +141,7 @@ class MeteredClientSocket:
                 self._socket.unsent.dropped += 1
 
     def unwrap(self) -> ClientSocket:
-        """Return the bare socket, with the requests that the NIC released when it was switched off."""
+        """Return the plain socket after the NIC was switched off, and hand it the requests that still wait here."""
         assert not self._nic.is_used, "a NIC in use may still hold messages"
         self._socket.put_back(self._arrived)
         return self._socket
@@ -160,7 +168,9 @@ class MeteredClientSocket:
         hardware = self._nic.hardware
         region = ""
         if client.startswith(REGION_MARK):
+            # The region stands between the mark and the first slash.
             region = client[1:].partition(b"/")[0].decode(errors="replace")
+        # This special region means that the client runs on the node's own machine.
         if region == ON_NODE:
             return 0
         if region not in hardware.regions:

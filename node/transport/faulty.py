@@ -3,6 +3,10 @@
 A frame passes up to three stages: a hold, the other faults of its link, and a queue in which it waits for its
 time. So a message that is delivered by a person does not cross a cut. All stages are in the sender's process, and
 their frames are lost when it ends.
+
+A frame is an encoded message. During a *hold* (`net hold`), every frame waits until a person delivers, drops or
+copies it. A *cut* drops the frames of a link. The *latency* is a delay of all frames that slows a cluster down for
+viewers.
 """
 
 from __future__ import annotations
@@ -97,7 +101,10 @@ class FaultyLinks:
         self.message_trace.watch_always(always=self.takes_all)
 
     def slow_down(self, latency_ns: int) -> None:
-        """Let every message take this long. Those under way do not take longer, so none is overtaken."""
+        """Set the latency of every message.
+
+        If it falls, shorten the wait of the queued frames too, so that new frames do not overtake them.
+        """
         self.latency_ns = latency_ns
         self._note_mode()
         for place, queued in enumerate(self.queue):
@@ -108,7 +115,7 @@ class FaultyLinks:
         self.release()
 
     def replace(self, rules: Iterable[Rule]) -> None:
-        """Take new rules. A delayed frame no longer waits for the faults that have ended."""
+        """Replace the fault rules, and reschedule the queued frames without the delays of faults that have ended."""
         self.rules.replace(rules)
         for place, queued in enumerate(self.queue):
             if queued.faults:
@@ -118,7 +125,11 @@ class FaultyLinks:
         self.follow_hold()
 
     def follow_hold(self) -> None:
-        """Begin or end the hold, as the rules say. It also catches the messages that are only slow."""
+        """Begin or end the hold, as the rules say.
+
+        A new hold also takes the queued frames that wait only for the latency. When the hold ends, its frames go on
+        through the other faults of their links.
+        """
         if self.is_holding == self.rules.is_held():
             return
         self.is_holding = not self.is_holding
@@ -135,7 +146,7 @@ class FaultyLinks:
         self.release()
 
     def take(self, message: Message, parts: Sequence[Buffer]) -> None:
-        """Send the frame of a message now, later or never."""
+        """Hold the frame of a message during a hold. Otherwise apply the latency and the faults of its link."""
         if self.is_holding:
             self._hold(_Frame(message, parts))
         else:
@@ -143,7 +154,10 @@ class FaultyLinks:
         self.release()
 
     def release(self) -> None:
-        """Pass on the frames whose time has come."""
+        """Send the queued frames whose time has come.
+
+        If a hold or a cut has begun while a frame was waiting, the frame is held or dropped instead.
+        """
         while self.queue and self.queue[0].at_ns <= self.rules.true_ns():
             queued = heapq.heappop(self.queue)
             frame = queued.frame
@@ -195,13 +209,14 @@ class FaultyLinks:
         self._held.add(Label(frame.number, to, kind, self.rules.true_ns(), frame.size), frame)
 
     def _route(self, frame: _Frame, latency_ns: int) -> None:
-        """Apply the faults of the frame's link. Then send or queue each copy that they leave."""
+        """Apply the faults of the frame's link. Then send or queue each resulting copy, and record it in the trace."""
         message = frame.message
         parts = frame.parts
         size = sum(map(len, parts))
         is_paced = self._is_paced(message)
         fate = self.rules.fate(message.to, kind_of(message), size, is_paced=is_paced)
         now = self.rules.true_ns()
+        # A corrupted frame is still sent. But its receiver will reject it, so the trace shows it as dropped.
         is_lost = not fate.leaves or fate.bit is not None
         if is_lost:
             self._noted(frame, "dropped", fate.faults)
@@ -212,6 +227,7 @@ class FaultyLinks:
         leaves = fate.leaves[:1] if type(message) is Relay else fate.leaves
         for copy, at_ns in enumerate(leaves):
             state = self._state_of(is_delayed=at_ns > now, latency_ns=latency_ns)
+            # A duplicate needs a number of its own in the trace.
             own = frame._replace(number=0) if copy else frame
             if not is_lost:
                 reason = _TOO_MANY if state == "dropped" else ""
@@ -228,7 +244,11 @@ class FaultyLinks:
                 self._queued_bytes += own.size
 
     def _state_of(self, *, is_delayed: bool, latency_ns: int) -> State:
-        """Decide whether a frame leaves at once, waits in the queue, or is dropped because that queue is full."""
+        """Decide what happens to a frame, and return its state for the trace.
+
+        It has "left" if nothing delays it. Otherwise it is "dropped" if the queue is full, "delayed" if a fault
+        delays it, and "waiting" if only the latency does.
+        """
         if not is_delayed and not latency_ns:
             return "left"
         if self._queued_bytes >= HELD_BYTES_MAX:
@@ -248,7 +268,10 @@ class FaultyLinks:
         why: str = "",
         duplicate: bool = False,
     ) -> _Frame:
-        """Note a frame's state in the message trace. Return the frame with its number."""
+        """Record a frame's state in the message trace, and return the frame with its number in that trace.
+
+        A frame that has a number already gets an update. Any other frame is recorded as a new message.
+        """
         if frame.number:
             self.message_trace.update(frame.number, state, why, faults)
             return frame

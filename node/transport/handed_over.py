@@ -36,9 +36,14 @@ class HandedOver:
         zmq.Frame(b"", copy=False, track=True)
 
     def send(self, client: bytes, parts: Sequence[Buffer]) -> None:
-        """Hand over a reply. Raises `zmq.Again` if it must wait, and another `ZMQError` if the client is gone."""
+        """Give a large reply to ZeroMQ, and count its bytes until ZeroMQ has written it.
+
+        Raises `zmq.Again` if the reply must wait, because of the limits above or a full queue. Raises another
+        `ZMQError` if the client is gone.
+        """
         self.refresh()
         size = sum(map(len, parts))
+        # A client for which ZeroMQ already holds a large reply gets the lower limit.
         bytes_max = HANDED_BYTES_SHARED if client in self._replies else HANDED_BYTES_MAX
         if self.size + size > bytes_max:
             raise zmq.Again
@@ -51,6 +56,7 @@ class HandedOver:
     def refresh(self) -> None:
         """Forget the replies that ZeroMQ has written, or has dropped with their connection."""
         for client, replies in list(self._replies.items()):
+            # Each reply is a pair of its tracker and its size. ZeroMQ finishes them in order.
             while replies and replies[0][0].done:
                 self.size -= replies.popleft()[1]
             if not replies:

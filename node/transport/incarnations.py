@@ -72,6 +72,7 @@ class PeerIncarnations:
                 return Freshness.STALE  # a newer incarnation is still heard
             known = _Incarnation(sender.incarnation, now)
             self.current[sender.node] = known
+        # This is the number of the frame. A frame with the number 0 is exempt from the check for duplicates.
         if sender.number:
             if sender.number <= known.newest[channel]:
                 return Freshness.REPLAYED

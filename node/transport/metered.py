@@ -7,6 +7,10 @@
 Each channel to a peer is a connection with a fair share of the NIC. So heartbeats pass without a pacer, and frames stay
 whole. But a node repeats a message unless it knows that the message is still crossing, as real packets would show.
 So the end at which a frame waits tells the other end, in a *notice* that costs no emulated time.
+
+A *bulk* message, such as an Append or a part of a snapshot, may be large and has a frame of its own. A *flow* is the
+bulk messages of one type and group, to or from one peer. A frame is *late* once it has queued in the NIC for
+`QUEUE_NS`, and its flow then counts as *slow*, or *crossing*. The *stamp* is the header that the sending end adds.
 """
 
 from __future__ import annotations
@@ -86,7 +90,11 @@ class MeteredLinks:
         self._notice_ns = 0
 
     def release(self) -> int:
-        """Pass on what is due, also to and from clients. Return when to call this again."""
+        """Deliver the messages that have passed the NIC, including those of clients. Return when to call this again.
+
+        While bulk frames wait, also do two things every `_NOTICE_NS`: drop the frames whose link a fault has cut, and
+        tell the peers which of their flows are slow.
+        """
         self._nic.release()
         if not self._waiting:
             return self._nic.next_ns
@@ -99,7 +107,11 @@ class MeteredLinks:
         return min(self._nic.next_ns, self._notice_ns)
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
-        """See `node.ports.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
+        """Tell whether a flow to or from a peer is slow but still moving, so that its messages need not be repeated.
+
+        That is so if its oldest frame in our NIC is late, or if it was recently found slow at either end. The latency
+        of a long distance does not count, or steady traffic would suppress all timeouts.
+        """
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
         now = self._nic.clock()
         late_from = self._waiting.get(key)
@@ -116,7 +128,7 @@ class MeteredLinks:
         }
 
     def add_unsent(self, unsent: Unsent) -> None:
-        """Add the whole bulk frames that have not passed our NIC."""
+        """Add to `unsent` the full size of each bulk frame that still waits to pass our NIC, by peer and flow."""
         for transfer in self._nic.sent.queued():
             frame = transfer.content
             if type(frame) is _Frame and frame.key.kind:
@@ -131,7 +143,10 @@ class MeteredLinks:
     def send(
         self, channel: PeerChannel, peer: NodeId, parts: Sequence[Buffer], message: Message | None
     ) -> bool:
-        """Queue a frame. `message` is its content, if that is one whole message. False: it is dropped."""
+        """Queue a frame in our NIC. Return False if the NIC is full and drops it.
+
+        `message` is the frame's content if that is one whole message. It tells to which flow the frame belongs.
+        """
         nic = self._nic
         key = _Key(peer)
         if isinstance(message, Bulk):
@@ -145,7 +160,10 @@ class MeteredLinks:
         return is_queued
 
     def receive(self, channel: PeerChannel, stamped: Sequence[Buffer]) -> None:
-        """Take a frame or a notice. Raises `WireError`."""
+        """Take what a peer's NIC has sent: a notice, or a stamped frame. Raises `WireError`.
+
+        A notice marks the flows that it lists as slow. A frame goes through our NIC, and then appears in `arrived`.
+        """
         peer, kind, group, took_ns = STAMP.unpack(stamped[1])
         parts = stamped[2:]
         now = self._nic.clock()
@@ -154,7 +172,7 @@ class MeteredLinks:
                 raise WireError("notice: it is not a list of flows")
             for flow in _FLOW.iter_unpack(parts[0][: _FLOWS_MAX * _FLOW.size]):
                 self._note_slow(_Key(peer, *flow), now)
-        elif not self._nic.is_used:  # the sender was tuned first
+        elif not self._nic.is_used:  # the sender emulates a NIC, but this node does not
             self.arrived.append((parts, channel))
         else:
             frame = _Frame(_Key(peer, kind, group), channel, parts, self._arrive)
@@ -163,7 +181,7 @@ class MeteredLinks:
                 self._end(frame.key)
 
     def _follow_term(self, append: Append) -> None:
-        """Drop the Appends of an earlier term, which their receivers would refuse."""
+        """If an Append begins a new term, drop its group's older Appends from the NIC. Receivers would refuse them."""
         if self._terms.setdefault(append.group, append.term) < append.term:
             self._terms[append.group] = append.term
             self._discard(self._nic.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
@@ -197,7 +215,7 @@ class MeteredLinks:
         return self._rules.is_cut((key.peer, self._nic.node), _NAMES.get(key.kind, ""))
 
     def _begin(self, key: _Key, expected_ns: int) -> None:
-        """Note that a bulk frame enters the NIC, and from when on it counts as late."""
+        """Record that a frame enters the NIC, if it is a bulk frame. It becomes late `QUEUE_NS` after `expected_ns`."""
         if key.kind:
             self._waiting.setdefault(key, deque()).append(expected_ns + QUEUE_NS)
 
@@ -211,7 +229,8 @@ class MeteredLinks:
                 del self._waiting[key]
 
     def _note_slow(self, key: _Key, now: int) -> None:
-        """Let a flow count as crossing until the next notice about it must have arrived."""
+        """Mark a flow as slow, for long enough that the next notice can arrive and renew the mark."""
+        # Expired marks are never removed one by one, so this bounds their number.
         if len(self._slow_until) >= _FLOWS_MAX:
             self._slow_until.clear()
         distance_ns = self._nic.hardware.one_way_ns(self._nic.node, key.peer)

@@ -41,7 +41,7 @@ class EmulatedNic:
         return min(self.sent.next_ns, self.received.next_ns)
 
     def follow(self, hardware: Hardware) -> None:
-        """Take new hardware. Its rates also apply to the messages that wait."""
+        """Apply new hardware settings, which may switch the NIC on or off. New rates also apply to queued messages."""
         self.hardware = hardware
         nic = hardware.card(self.node)
         now = self.clock()
@@ -68,7 +68,11 @@ class EmulatedNic:
         distance_ns: int = 0,
         took_ns: int = 0,
     ) -> bool:
-        """Queue a message that has spent `took_ns` in its sender's NIC. Return False if too much waits."""
+        """Queue an incoming message, and deliver all that are due. Return False if the queue is full.
+
+        `deliver` is called when the message has passed. It has already spent `took_ns` in its sender's NIC, and has
+        yet to travel for `distance_ns`.
+        """
         now = self.clock()
         transfer = Transfer(connection, deliver, with_headers(size), distance_ns)
         is_queued = self.received.put(transfer, now, took_ns)
@@ -82,7 +86,10 @@ class EmulatedNic:
         _deliver(self.received, now)
 
     def finish(self) -> None:
-        """Before a clean stop, wait for what is under way, such as the message that hands over the lead."""
+        """Before a clean stop, deliver the outgoing messages that are due soon, such as that of a leadership transfer.
+
+        This blocks for at most about the longest one-way latency plus `_LINGER_NS`.
+        """
         distance_ns = max(self.hardware.round_trips.values(), default=0) // 2
         deadline = self.clock() + distance_ns + _LINGER_NS
         while (due_ns := self.sent.next_ns) <= deadline:
@@ -91,7 +98,7 @@ class EmulatedNic:
             time.sleep(_SOCKET_S)
 
     def added_to(self, use: HardwareUse | None) -> HardwareUse:
-        """Return a node's counters with those of the NIC."""
+        """Return the hardware counters `use` with the NIC's counters of sent and received traffic filled in."""
         now = self.clock()
         return replace(
             use or HardwareUse(), sent=self.sent.use(now), received=self.received.use(now)

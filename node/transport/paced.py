@@ -8,6 +8,10 @@
 
 Links over TCP are always paced. A local socket is never narrow by itself, so it is paced only under
 `net bandwidth`. That fault delays the pieces, as a wire does. All other faults act on whole messages before.
+
+To *pace* a link is to send its large frames in small pieces, so that heartbeats can pass between them. The receiver
+confirms each piece with a *receipt*, and the *window* limits the unconfirmed bytes. A *flow* is the messages of one
+type and group. A link is *narrow* if it has little bandwidth. A piece is *late* if its frame has had to queue.
 """
 
 from __future__ import annotations
@@ -74,7 +78,10 @@ class _Incoming:
     late_at: dict[Flow, int] = field(default_factory=dict)
 
     def join(self, flow: Flow, header: Header, content: Buffer) -> bytearray | None:
-        """Add a piece, and return the frame that it completes. A frame with a gap is dropped."""
+        """Append a piece to the incomplete frame of its flow. Return the frame if it is complete now, or else None.
+
+        A piece with offset 0 begins a new frame. If a piece is missing, the incomplete frame is dropped.
+        """
         frame = self.frames.pop(flow, bytearray())
         self.size -= len(frame)
         if not header.start:
@@ -100,7 +107,7 @@ class PacedLinks:
         *,
         paces_all: bool,
     ) -> None:
-        """`send` puts a frame on a socket, or returns False."""
+        """`send` puts a frame on a socket, or returns False. `paces_all` paces every link, even without a fault."""
         self._paces_all = paces_all
         self.is_used = paces_all
         """False: only a message on a link with a fault may need `takes`."""
@@ -115,7 +122,7 @@ class PacedLinks:
 
     @property
     def next_ns(self) -> int:
-        """When `release` has something to do, on the machine's clock."""
+        """When `release` must next run, on the machine's clock: to send a delayed piece, or to ask for a receipt."""
         due = FOREVER
         for link in self._out.values():
             own = self._rules.leaves_at(link.wire[0][0]) if link.wire else link.pacer.next_ns
@@ -123,7 +130,11 @@ class PacedLinks:
         return due
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
-        """Tell whether a flow to or from a peer is slow, but moves (`node.ports.IsCrossing`)."""
+        """Tell whether a flow to or from a peer is slow but still moving, so that its messages need not be repeated.
+
+        For an outgoing flow, the pacer knows this. An incoming flow counts if a late piece of it has arrived
+        recently.
+        """
         if peer in self._out and self._out[peer].pacer.is_crossing(flow, self._rules.true_ns()):
             return True
         if peer not in self._in:
@@ -137,7 +148,11 @@ class PacedLinks:
         return tuple(sorted(group for kind, group in flows if kind is Append))
 
     def add_unsent(self, unsent: Unsent) -> None:
-        """Add what waits for a window."""
+        """Add to `unsent` the bytes that wait in the pacers, by peer and flow.
+
+        Also mark a peer as slow if bytes wait for it and its link has lately carried clearly less than the busiest
+        link.
+        """
         now = self._rules.true_ns()
         most = max((link.pacer.carried(now) for link in self._out.values()), default=0)
         for peer, link in self._out.items():
@@ -154,7 +169,11 @@ class PacedLinks:
     # ---- sending -------------------------------------------------------------------------
 
     def takes(self, message: Message) -> bool:
-        """Tell whether a bulk message must leave through `send`."""
+        """Tell whether a large message must be paced, and so must leave through `send`.
+
+        It must if all links are paced, if a fault limits its bandwidth, or if it would overtake waiting frames of its
+        flow.
+        """
         if self._paces_all or self._rules.narrows(message.to, type(message).__name__):
             return True
         link = self._out.get(message.to)
@@ -165,21 +184,27 @@ class PacedLinks:
         peer = message.to
         now = self._rules.true_ns()
         if peer not in self._out:
-            # A piece takes longer than a nanosecond, so an earlier pacer has not reached this number.
+            # The pieces are numbered from `now` on. Sending one takes more than a nanosecond, so an earlier pacer
+            # has not reached this number, and its late receipts cannot confirm the new pieces.
             self._out[peer] = _Outgoing(
                 Pacer(partial(self._send_piece, peer), now, siblings=self._pacers)
             )
             self.is_used = True
         pacer = self._out[peer].pacer
+        # On a lightly used link, the frame leaves whole. Otherwise the pacer cuts it into pieces.
         if pacer.lets_pass(sum(map(len, parts)), now):
             return self._cross(channel, peer, type(message), parts)
         frame = msgspec.msgpack.encode(parts)
         return pacer.add(message, frame, len(frame), now)
 
     def release(self) -> None:
-        """Send what is due, and stop pacing the local links that are wide and idle again."""
+        """Send the delayed pieces that are due, and let each pacer send more.
+
+        Forget the pacer of a local link once it is idle and no fault limits the link's bandwidth.
+        """
         now = self._rules.true_ns()
         for peer, link in list(self._out.items()):
+            # `wire` holds what a bandwidth fault delays. A piece is dropped if its link was cut while it waited.
             while link.wire and self._rules.leaves_at(link.wire[0][0]) <= now:
                 transit, kind, channel, parts = link.wire.popleft()
                 if not self._rules.late_cuts(peer, kind, transit):
@@ -199,6 +224,7 @@ class PacedLinks:
         return all(rule.effect != "bandwidth" for rule in self._rules.links.get(peer, ()))
 
     def _send_piece(self, peer: NodeId, piece: Piece[bytes]) -> bool:
+        """Send one piece for the pacer, with its header, on the data channel. Return False if it cannot leave."""
         kind, group = piece.flow
         place = group, piece.start, piece.size
         header = Header(self._me.node, piece.number, _TYPE_NUMBERS[kind], piece.is_late, *place)
@@ -208,11 +234,12 @@ class PacedLinks:
     def _cross(
         self, channel: PeerChannel, peer: NodeId, kind: type[Message], parts: Sequence[Buffer]
     ) -> bool:
-        """Send a frame or a piece now, or queue it for as long as `net bandwidth` delays it."""
+        """Send a frame or a piece now, or queue it for as long as a bandwidth fault delays it. False: it is dropped."""
         wire = self._out[peer].wire
         crossed_at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
         if crossed_at is None:  # the link is cut
             return False
+        # No fault delays it, and it would not overtake anything.
         if not crossed_at and not wire:
             return self._send(channel, peer, parts)
         wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, channel, parts))
@@ -226,7 +253,7 @@ class PacedLinks:
     # ---- receiving -----------------------------------------------------------------------
 
     def header_of(self, parts: Sequence[Buffer]) -> Header:
-        """Check a piece or a receipt. Raises `WireError`."""
+        """Validate a piece (three parts) or a receipt (two parts), and return its header. Raises `WireError`."""
         if len(parts) not in (2, 3) or len(parts[1]) != HEADER_BYTES:
             raise WireError("neither a piece nor a receipt")
         header = Header(*_FIELDS.unpack_from(parts[1], _CRC_BYTES))
@@ -237,7 +264,10 @@ class PacedLinks:
         return header
 
     def receive(self, header: Header, parts: Sequence[Buffer]) -> Sequence[Buffer]:
-        """Take a piece or a receipt. Return the parts of the frame that it completes. Raises `WireError`."""
+        """Pass a receipt to the pacer, or confirm a piece with a receipt and add it to its frame.
+
+        Return the parts of the frame if the piece completes it, and otherwise nothing. Raises `WireError`.
+        """
         peer = header.sender
         now = self._rules.true_ns()
         is_receipt = len(parts) == 2

@@ -17,6 +17,9 @@ repeat their own messages after a timeout, but not while `is_crossing` says that
 
 A link that first connects while the NIC is saturated adds its own `QUEUE_NS`, until the queue has drained once.
 A consumer of a log sizes its fetches with the same window rule.
+
+Bulk frames are those that may be large, such as Appends. A *receipt* confirms a piece. Bytes are *under way* until
+their receipt arrives. A link *moves* while receipts arrive. The *loop lag* is how late a node's main loop runs.
 """
 
 from __future__ import annotations
@@ -81,6 +84,7 @@ class Window:
         First update the latency, from round trips that our own queue cannot have lengthened. The rest of the
         round trip was spent in that queue. Shrink if that time exceeds `queue_ns`, and grow otherwise.
         """
+        # A faster round trip always lowers the latency. It rises only if the least possible amount was under way.
         if took_ns < self.latency_ns or (under_way <= self.size_min and not self.latency_ns):
             self.latency_ns = took_ns
         elif under_way <= self.size_min:
@@ -90,6 +94,7 @@ class Window:
         waited_ns = took_ns - self.latency_ns
         if self.foreign_ns and 0 < self.size - under_way < PIECE_BYTES_MIN:
             under_way = self.size  # else a small window could never grow by a whole piece
+        # At the measured rate, a window of this size would cause exactly the queueing time that is allowed.
         fitting = under_way * (self.latency_ns + self.queue_ns) // max(1, took_ns)
         if waited_ns > self.queue_ns:
             # One stall of a process delays many receipts. They arrive together, and count once.
@@ -169,7 +174,10 @@ class Pacer[T]:
 
     @property
     def next_ns(self) -> int:
-        """When `pump` must ask for a receipt again. The pauses double."""
+        """When `pump` must send an empty piece to ask for an overdue receipt; FOREVER if none is outstanding.
+
+        The pause doubles with each unanswered attempt, from `_silence_ns` up to eight times that.
+        """
         if not self._sent:
             return FOREVER
         last = max(self._sent[-1].at, self._moved_at)
@@ -180,7 +188,11 @@ class Pacer[T]:
         return flow in self._flows
 
     def is_crossing(self, flow: Flow, now: int) -> bool:
-        """Tell whether the link moves, and a flow waits for it or has just done so. An answer needs time too."""
+        """Tell whether a flow is slow but still moving, so that its sender need not repeat a message.
+
+        A flow with waiting frames counts while receipts keep arriving. Any other flow counts for a while after its
+        last late piece, because the answer to that message needs time too.
+        """
         at = self._moved_at if flow in self._flows else self._late_at.get(flow, NEVER)
         return now - at < self._silence_ns
 
@@ -201,10 +213,15 @@ class Pacer[T]:
         return self._carried * math.exp2(min(0, self._carried_at - now) / SECOND)
 
     def lets_pass(self, size: int, now: int) -> bool:
-        """Tell whether a frame may leave whole and without a receipt, because the link is at most half used."""
+        """Tell whether a frame may leave whole and without a receipt. If so, count its bytes as sent.
+
+        It may if nothing is waiting or unconfirmed, and such frames use at most half of the window in each round
+        trip.
+        """
         if self._sent or self._flows:
             return False
         window = self._window
+        # Without receipts the window is not measured, and the link may have become slower. So the window decays.
         if halvings := (now - self._halved_at) // _HALF_LIFE_NS:
             window.size = max(window.size >> halvings, window.size_min)
             self._halved_at = now
@@ -217,13 +234,17 @@ class Pacer[T]:
         return True
 
     def add(self, message: Message, content: T, size: int, now: int) -> bool:
-        """Send the frame of a message in its turn. Return False if too much is waiting."""
+        """Queue the frame of a message, and send as many pieces as the window allows.
+
+        Return False, and drop the frame, if too many bytes wait and its flow already has a frame waiting.
+        """
         flow = flow_of(message)
         if flow in self._flows and self._flows[flow][0].term < message.term:
-            self._drop(flow)  # the receiver would refuse them
+            self._drop(flow)  # the receiver would refuse these frames of an older term
         if flow in self._flows and self._waiting_bytes + size > WAITING_BYTES_MAX:
             return False
         if not self._sent:
+            # The link was idle, so the wait for a receipt begins only now.
             self._moved_at = now
         self._flows.setdefault(flow, deque()).append(_Waiting(content, size, message.term, now))
         self._waiting_bytes += size + _FRAME_BYTES
@@ -231,7 +252,11 @@ class Pacer[T]:
         return True
 
     def confirm(self, number: int, now: int, lag_ns: int = 0) -> None:
-        """Take the receipt of a piece, and so of all earlier ones. `lag_ns` is the loop lag to allow for."""
+        """Process the receipt for piece `number`, which also confirms all earlier pieces.
+
+        Adapt the window to the measured round trip, and send more pieces. `lag_ns` is the loop lag, by which a
+        receipt may be late even on an idle link.
+        """
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
         sent = self._sent[0]
@@ -241,6 +266,7 @@ class Pacer[T]:
             sent = self._sent.popleft()
             self._under_way -= sent.length
             self._carried += sent.length
+        # An empty piece only asks for a receipt, and says nothing about the bandwidth.
         if sent.length:
             self._window.queue_ns = min(max(QUEUE_NS, 3 * lag_ns), QUEUE_NS_MAX)
             self._heed_siblings(now)
@@ -271,10 +297,11 @@ class Pacer[T]:
             window.queue_ns -= QUEUE_NS // 8
 
     def pump(self, now: int) -> None:
-        """Send the pieces for which the window has room."""
+        """Send the pieces for which the window has room. First ask for an overdue receipt, with an empty piece."""
         if now >= self.next_ns:
             probe: Piece[T] = Piece(next(self._numbers), self._sent[-1].flow)
             if not self._leave(probe, now):
+                # The link is down, so the outstanding receipts will not come.
                 self._sent.clear()
                 self._under_way = 0
         window = self._window.size
@@ -283,7 +310,10 @@ class Pacer[T]:
             self._send_next(length, now)
 
     def _send_next(self, length: int, now: int) -> None:
-        """Send up to `length` bytes of the flow whose turn it is, and move that flow to the end of the order."""
+        """Send up to `length` bytes of the flow whose turn it is, and move that flow to the end of the order.
+
+        If the piece cannot leave, drop all waiting frames of the flow.
+        """
         flow, frames = next(iter(self._flows.items()))
         frame = frames[0]
         start = frame.sent

@@ -3,6 +3,8 @@
 Sends never block: a full queue drops the frame and counts it, and Raft sends again. IMMEDIATE keeps a DEALER from
 queueing for a dead peer and delivering to its next incarnation. Each DEALER has a `Dialer`. The end of a control
 connection means that the peer is lost: over ipc the kernel closes a dead process's sockets at once.
+
+A frame is one ZeroMQ message. A connection's *monitor* is a socket on which ZeroMQ reports that it broke or was made.
 """
 
 from __future__ import annotations
@@ -121,7 +123,10 @@ class PeerSockets:
         parts: Sequence[Buffer],
         _message: Message | None = None,
     ) -> bool:
-        """Send one frame, or count it as dropped and return False. Only an emulated NIC needs the message."""
+        """Send one frame to a peer, connecting first if necessary. On failure, count it as dropped and return False.
+
+        `_message` is unused. It is there because `MeteredPeerSockets.send`, which can replace this method, needs it.
+        """
         dealers = self._channels[name].dealers
         try:
             if peer not in dealers:
@@ -136,7 +141,7 @@ class PeerSockets:
         return True
 
     def send_counted(self, name: PeerChannel, peer: NodeId, parts: Sequence[Buffer]) -> None:
-        """Send a frame that leaves the emulated NIC. It was counted as traffic when it entered the NIC."""
+        """Send a frame that has passed the emulated NIC. It was counted on entering the NIC, so count only a drop."""
         try:
             send_parts(self._channels[name].dealers[peer], parts)
         except KeyError, zmq.ZMQError:  # the peer has left meanwhile, or its queue is full
@@ -174,14 +179,17 @@ class PeerSockets:
                     self._connect(peer)
 
     def read_monitor(self, peer: NodeId, name: PeerChannel) -> bool:
-        """Read all events of one connection, and tell whether it broke."""
+        """Read the events of one connection's monitor, and tell whether the connection broke. Update `redial_at`."""
         dialer = self.dialers[peer, name]
         has_ended = dialer.read_events()
         self.redial_at = min(self.redial_at, dialer.due_ns)
         return has_ended
 
     def redial(self) -> None:
-        """Connect anew where that is due. This uses the monitors: see `node.transport.waiter`."""
+        """Reopen the connections that have stayed broken for too long, and update `redial_at`.
+
+        This touches the monitors, so the caller must report them to its waiter (`node.transport.waiter`).
+        """
         for dialer in self.dialers.values():
             dialer.redial()
         self.redial_at = min((dialer.due_ns for dialer in self.dialers.values()), default=FOREVER)
@@ -200,6 +208,7 @@ class PeerSockets:
                 channel.dealers[peer] = dialer.socket
 
     def _dial(self, endpoint: str) -> Dialer:
+        """Open a DEALER to `endpoint` that queues messages only while it is connected, and reconnects quickly."""
         socket: Socket = self._context.socket(zmq.DEALER)
         socket.setsockopt(zmq.IMMEDIATE, 1)
         socket.setsockopt(zmq.LINGER, 0)

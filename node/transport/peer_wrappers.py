@@ -23,6 +23,7 @@ def through_faults(send: SendMessages, faulty: FaultyLinks, me: Sender) -> SendM
     """Wrap `send`, so that the messages on slow, held or faulty links go to `faulty` instead."""
 
     def send_or_divert(messages: Sequence[Message]) -> None:
+        """Send the messages on healthy links directly, and give each of the others to `faulty` as one frame."""
         unaffected: list[Message] = []
         affected: list[Message] = []
         for message in messages:

@@ -13,6 +13,9 @@ A message passes these stages on its way out. Each of the first three is there o
     paced          cuts large frames into pieces, on a link that may be narrow
     metered        delays each frame and piece by the emulated NIC
     peer_sockets   sends it
+
+A *bulk* message may be large, and has a frame of its own. A *piece* is a part of such a frame, and a *receipt*
+confirms a piece. A *stamped* frame has passed the sender's emulated NIC, and carries a header for the receiver's.
 """
 
 from __future__ import annotations
@@ -79,7 +82,7 @@ class PeerTransport:
     # ---- the stages --------------------------------------------------------------------------
 
     def follow_emulation(self) -> None:
-        """Install the wrappers that the faults and the NIC need now, and remove the others."""
+        """Route messages through the faults and the emulated NIC while those are in use, and otherwise around them."""
         self._send_messages = self._encode_and_send
         if self.faulty.is_used:
             self._send_messages = through_faults(self._encode_and_send, self.faulty, self._me)
@@ -89,7 +92,11 @@ class PeerTransport:
         self.has_stages = True  # `release` finds out whether an earlier stage still has frames
 
     def release(self) -> int:
-        """Pass on the frames whose time has come. Return when to call `receive` and this again."""
+        """Let each stage send the delayed frames that are due. Return when to call `receive` and this method again.
+
+        The result is NEVER, which lies in the past, if received frames are ready for `receive`. `has_stages` stays
+        True only while some stage is in use.
+        """
         due_ns = FOREVER
         self.has_stages = False
         if self.faulty.is_used:
@@ -106,7 +113,7 @@ class PeerTransport:
         return NEVER if self.metered.arrived else due_ns
 
     def crossing_appends(self, peer: int) -> tuple[int, ...]:
-        """Return the groups whose Appends to a peer are slow, but move."""
+        """Return the groups whose Appends to a peer are slow but still moving, in the pacer or in the emulated NIC."""
         paced = self.paced.crossing_appends(peer) if self.paced.is_used else ()
         if not self.nic.is_used:
             return paced
@@ -120,7 +127,7 @@ class PeerTransport:
         return unsent
 
     def _is_crossing(self, peer: int, flow: Flow) -> bool:
-        """See `node.ports.IsCrossing`."""
+        """Tell whether messages of one type and group, to or from a peer, are slow but still moving."""
         if self.nic.is_used and self.metered.is_crossing(peer, flow):
             return True
         return self.paced.is_crossing(peer, flow)
@@ -142,7 +149,10 @@ class PeerTransport:
         return self.sockets.has_room("data", peer)
 
     def lost_peer(self, peer: NodeId, channel: PeerChannel) -> bool:
-        """Read all events of one connection. Tell whether it is the control connection, and broke."""
+        """Read the events of one connection, and tell whether the peer is lost: its control connection has broken.
+
+        In that case, also drop the frames that wait on their way to or from the peer.
+        """
         has_ended = self.sockets.read_monitor(peer, channel)
         is_lost = has_ended and channel == "control"
         if is_lost:
@@ -163,7 +173,10 @@ class PeerTransport:
         self._send_messages(messages)
 
     def _encode_and_send(self, messages: Sequence[Message]) -> None:
-        """Send each bulk message in a frame of its own, and then the control messages for each peer together."""
+        """Send each bulk message in a frame of its own, and then the control messages for each peer together.
+
+        The message trace records the messages before they leave, and afterwards those that could not be sent.
+        """
         trace = self.message_trace
         note_numbers = {id(message): trace.sent(message) for message in trace.chosen(messages)}
         lost: list[Message] = []
@@ -209,6 +222,7 @@ class PeerTransport:
 
     def _trace_leaving(self, messages: Sequence[Message], *, is_paced: bool) -> None:
         """Tell the write tracer that messages leave, and what kind of link they take."""
+        # On such a link, the time that a message spends in the socket counts as network time.
         is_far = self.sockets.uses_tcp or is_paced or self.nic.is_used
         for message in messages:
             self.tracer.left(message, is_far=is_far, was_delayed=self.faulty.affects(message.to))
@@ -240,7 +254,12 @@ class PeerTransport:
         return messages
 
     def _decode(self, parts: Sequence[Buffer], channel: PeerChannel) -> list[Message]:
-        """Return the messages of a frame. An invalid or old frame is counted, and has none."""
+        """Return the messages of a received frame.
+
+        A frame that is malformed, from another cluster, from an old process or a duplicate is counted, and yields
+        nothing. A piece yields messages only when it completes its frame. A stamped frame comes back later, from the
+        NIC.
+        """
         counters = self.sockets.counters[channel]
         is_wrapped = bool(parts) and not parts[0]  # a piece, a receipt or a stamped frame
         try:
@@ -274,14 +293,20 @@ class PeerTransport:
         return []
 
     def _may_send_to_us(self, node: NodeId) -> bool:
-        """Tell whether to accept a node as a sender. The limit bounds what we remember about senders."""
+        """Tell whether to accept frames from `node`: another node that is known, or for which there is still room.
+
+        The limit `PEERS_MAX` bounds the memory for the state of senders.
+        """
         if node in (NO_NODE, self._me.node):
             return False
         known = self._incarnations.current
         return node in known or len(known) < PEERS_MAX
 
     def _unwrap(self, parts: Sequence[Buffer], channel: PeerChannel) -> Sequence[Buffer]:
-        """Take a piece, a receipt or a stamped frame. Return the frame that a piece completes. Raises `WireError`."""
+        """Give a stamped frame to the emulated NIC, and a piece or a receipt to the pacer. Raises `WireError`.
+
+        Return the parts of the original frame if a piece completes it, and otherwise nothing.
+        """
         is_stamped = len(parts) > 2 and len(parts[1]) == STAMP.size
         if is_stamped:
             self.metered.receive(channel, parts)

@@ -50,7 +50,7 @@ class Addresses(msgspec.Struct, frozen=True):
 
     @classmethod
     def read(cls, run_dir: Path) -> Addresses | None:
-        """Return None for a cluster on one machine. Raises OSError."""
+        """Read `addresses.json`. Return None if it is missing, as for a cluster on one machine. Raises OSError."""
         try:
             return msgspec.json.decode((run_dir / ADDRESSES_FILE).read_bytes(), type=cls)
         except FileNotFoundError:
@@ -64,6 +64,7 @@ class Addresses(msgspec.Struct, frozen=True):
         """Return where a node listens. Raises ZMQError if its host is not known yet."""
         if node not in self.hosts:
             raise UnknownHostError(zmq.EHOSTUNREACH)
+        # Each node has a block of consecutive ports, one for each channel.
         port = self.port + len(CHANNELS) * ((node - 1) % SLOTS) + CHANNELS.index(channel)
         return f"tcp://{self.hosts[node]}:{port}"
 
@@ -76,7 +77,12 @@ def make_key(cluster_dir: Path) -> str:
 
 
 def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
-    """Connect to a channel, also if its node is on another host. Raises ZMQError; then the socket is closed."""
+    """Connect `socket` to a node's channel, which `endpoint` names by its Unix socket.
+
+    If `addresses.json` in the same directory lists a host for the node, connect there over encrypted TCP instead.
+    Raises ZMQError; then the socket is closed.
+    """
+    # The three groups are the run directory, the node's number and the channel.
     found = _IPC_ENDPOINT.fullmatch(endpoint)
     try:
         addresses = found and Addresses.read(Path(found[1]))
@@ -106,7 +112,7 @@ class CurveChannels:
     """The addresses and the key of one node. Its thread authenticates every new connection (ZAP, RFC 27)."""
 
     def __init__(self, context: zmq.Context[Any], config: NodeConfig) -> None:
-        """Read the key. Raises OSError, StartError."""
+        """Read the cluster's key, and start the thread that authenticates connections. Raises OSError, StartError."""
         from zmq.auth.thread import ThreadAuthenticator  # it imports asyncio: 30 ms
 
         path = config.data_dir.parent / KEY_FILE
@@ -147,7 +153,10 @@ class CurveChannels:
         return _credentials(self._secret)
 
     def endpoint(self, channel: Channel, node: int) -> str:
-        """Return where a node listens. Raises ZMQError if its host is not known yet."""
+        """Return the TCP address of a node's channel: from `addresses.json`, or else 127.0.0.N for node N.
+
+        Raises ZMQError if the file exists but does not list the node yet.
+        """
         if addresses := Addresses.read(self._config.run_dir):
             return addresses.endpoint(channel, node)
         port = self._config.tcp_port + CHANNELS.index(channel)

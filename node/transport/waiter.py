@@ -33,7 +33,7 @@ class Waiter[Name]:
         self._touched: set[Name] = set()
 
     def add_socket(self, name: Name, socket: Socket) -> None:
-        """Wait for messages on a socket. The first `wait` asks it directly."""
+        """Watch a ZeroMQ socket under `name`. It may already have a message, so the next `wait` asks it directly."""
         self._sockets[name] = socket
         fd = socket.getsockopt(zmq.FD)
         assert isinstance(fd, int)
@@ -71,6 +71,7 @@ class Waiter[Name]:
         The set may be empty after a spurious wake-up.
         """
         ready = set()
+        # The descriptor of a socket that was used may hide a message, so ask these sockets directly.
         while self._touched:
             name = self._touched.pop()
             if has_message(self._sockets[name]):
@@ -86,7 +87,10 @@ class Waiter[Name]:
         return self._selector.fileno()
 
     def has_unread(self) -> bool:
-        """Tell whether a socket that was used has a message, which its descriptor does not show."""
+        """Tell whether a socket that was used has a message, which its descriptor does not show.
+
+        Sockets that turn out to be empty no longer count as used.
+        """
         self._touched -= {name for name in self._touched if not has_message(self._sockets[name])}
         return bool(self._touched)
 
