@@ -109,14 +109,15 @@ class Member:
         voters = sorted(self.voters)
         place = voters.index(self.node) if self.node in voters else self.node
         is_chosen = self.preferred_leader in voters
+        # The nodes are ranked for elections, and the preferred node has rank 0. With `ranks` 1, all are equal.
         ranks = len(voters) if self.groups > 1 or group > 0 or is_chosen else 1
-        first = voters.index(preferred_node(group, voters, self.preferred_leader))
+        preferred_place = voters.index(preferred_node(group, voters, self.preferred_leader))
         return CoreConfig(
             group=group,
             node=self.node,
             voters=self.voters,
             seed=self.seed + group,
-            rank=(place - first) % ranks,
+            rank=(place - preferred_place) % ranks,
             ranks=ranks,
             heartbeat_ns=self.heartbeat_ms * MS,
             election_ns_min=self.election_ms_min * MS,
@@ -130,7 +131,10 @@ class Member:
         )
 
     def policy_config(self, config: CoreConfig) -> PolicyConfig:
-        """Return which node should lead a group."""
+        """Return the leadership policy for the group of `config`: which node should lead it, if any.
+
+        The user's `preferred_leader` is binding only for the groups that hold keys.
+        """
         is_chosen = self.preferred_leader in self.voters and config.group < self.groups
         preferred = preferred_node(config.group, self.voters, self.preferred_leader)
         return PolicyConfig(
@@ -142,7 +146,7 @@ class Member:
 
 
 def member_of(config: NodeConfig, incarnation: int) -> Member:
-    """Return the member that a process with this configuration is."""
+    """Translate a node's configuration file into the `Member` from which its groups are assembled."""
     return Member(
         node=NodeId(config.node),
         voters=tuple(NodeId(voter) for voter in config.voters),
@@ -199,7 +203,11 @@ class Ports(msgspec.Struct, frozen=True):
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
-    """Create every group from the recovered log. Nothing is applied or sent yet."""
+    """Create a node's runtime and its groups from the recovered log. Nothing is applied or sent yet.
+
+    The groups that hold keys are always created. A group for partitions is created now only if the log has data of
+    it, and otherwise at its first use.
+    """
     trace = ports.trace or MessageTrace(ports.clock.now_ns)
     detector = FailureDetector(member.core_config(GroupId(0)))
     factory = _GroupFactory(member, stored, ports, detector)
@@ -266,6 +274,7 @@ class _GroupFactory:
         ports = self._ports
         holds_keys = number < self._member.groups
         noop = self._member.noop if holds_keys else encode_noop()
+        # In a group with keys, a new leader's first no-op also renews all leases.
         core = self._create_core(number, as_first_of_term(noop) if holds_keys else noop)
         machine, start = _restore_machine(core, ports, noop)
         group = GroupRuntime(
@@ -295,13 +304,18 @@ class _GroupFactory:
             contacts=self._detector.contacts,
             arrivals=self._detector.arrivals,
         )
+        # The previous process may have promised a leader not to campaign during that leader's read lease.
         core.keep_earlier_promise(now)
         if self._member.hurries and not stored.hard_state.term:
             self._hurry_first_election(core, now)
         return core
 
     def _hurry_first_election(self, core: Core, now: int) -> None:
-        """Shorten the first election timeout of a new group, which has no leader that it could disturb."""
+        """Shorten the first election timeout of a new group, which has no leader that it could disturb.
+
+        A gateway may have made the timeouts long; then scale this one down to the default range. Otherwise a group
+        with keys skips nine tenths of the minimum timeout. A negative `postpone` moves the timer earlier.
+        """
         member = self._member
         usual_ms_min, usual_ms_max = ELECTION_MS
         if member.has_gateway and member.election_ms_min > usual_ms_min:
@@ -313,10 +327,15 @@ class _GroupFactory:
 
 
 def _restore_machine(core: Core, ports: Ports, noop: bytes) -> tuple[KeyValueMachine, GroupStart]:
-    """Return a group's machine with the state in its engine, or else that of its snapshot. Raises SnapshotError."""
+    """Rebuild a group's state machine at a start, and return it with a description of what it holds.
+
+    An engine on disk keeps its state, unless that is older than the snapshot or does not match the log. Otherwise
+    the machine loads the newest snapshot, if there is one. Raises SnapshotError.
+    """
     group = core.config.group
     disk = ports.engines[group] if group < len(ports.engines) else None
     machine = KeyValueMachine(disk=disk)
+    # `trust` marks the engine's files as complete, so that the next start may use them too.
     if disk is not None:
         disk.trust()  # if the snapshot is damaged, the engine is the only good copy here
     snapshot = ports.snapshots.newest(group, core.log.start.index) if ports.snapshots else None
@@ -331,6 +350,7 @@ def _restore_machine(core: Core, ports: Ports, noop: bytes) -> tuple[KeyValueMac
         # Even if the engine has the state, the chunks are read and checked: the next power cut would need them.
         steps = snapshot.chunks if kept else machine.load(snapshot.chunks)
         try:
+            # This runs the iterator to its end.
             deque(steps, maxlen=0)
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None

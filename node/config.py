@@ -254,7 +254,11 @@ class NodeSettings:
         return self.timers_at(slow=self.slow)
 
     def timers_at(self, *, slow: bool) -> Timers:
-        """Return the timers of a pace. Beside etcd's gateways, the default election timeouts become those of etcd."""
+        """Return Raft's timers at the normal or the slow pace.
+
+        A cluster that serves etcd's API uses etcd's election timeouts, as adjusted by `realistic` and
+        `failover_ms`. That does not apply if the user has chosen the timeouts, or if the pace is or was slow.
+        """
         has_own_timeouts = (self.election_ms_min, self.election_ms_max) != ELECTION_MS
         is_chosen = slow or self.slow or self.keeps_timers or has_own_timeouts
         if self.elects_as_etcd and not is_chosen:
@@ -266,7 +270,7 @@ class NodeSettings:
 
     @property
     def broker_session_ms(self) -> int:
-        """For so long a silent broker of Kafka keeps its roles. 0: the cluster has no Kafka gateway."""
+        """How long a silent Kafka broker keeps its roles; 0 if the cluster has no Kafka gateway."""
         usual_ms = BROKER_SESSION_MS if self.realistic else OWN_BROKER_SESSION_MS
         return (self.failover_ms or usual_ms) if self.kafka and not self.server else 0
 
@@ -292,6 +296,7 @@ class NodeSettings:
             }
             options = [option for option, is_given in given.items() if is_given]
             return [f"{option} has no effect without --etcd or --kafka" for option in options]
+        # `failover_ms` has an effect if it sets Kafka's session, or has become the election timeout.
         timeout_ms = self.timers.election_ms_min
         if self.kafka or self.failover_ms in (0, timeout_ms):
             return []
@@ -300,6 +305,7 @@ class NodeSettings:
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
         _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
+        # The integer 0 means "not set". The test of the type rejects False and 0.0, which equal 0.
         if self.failover_ms != 0 or type(self.failover_ms) is not int:
             _require_int("failover_ms", self.failover_ms, FAILOVER_MS_MIN, BROKER_SESSION_MS)
         _check_log_policy(self.wal, self._shortest_timeout_ms())
@@ -353,6 +359,7 @@ class NodeSettings:
         return min(self.election_ms_min, self.timers.election_ms_min)
 
     def _check_hardware(self) -> None:
+        """Raise `ConfigError` unless the settings of the emulated disks, NICs and regions can be parsed."""
         texts = notation.texts_of(self)
         for name, text in texts.items():
             if type(text) is not str:
@@ -363,6 +370,7 @@ class NodeSettings:
             raise ConfigError(str(error)) from None
 
     def _check_guests(self) -> None:
+        """Raise `ConfigError` for a wrong setting of nodes that run other programs: latency, server or kind."""
         if type(self.latency_ms) not in (int, float) or not 0 <= self.latency_ms <= TIMER_MS_MAX:
             raise ConfigError(f"latency_ms: {self.latency_ms!r} is not from 0 to {TIMER_MS_MAX}")
         if self.latency_dist not in LATENCY_DISTS:
@@ -385,7 +393,11 @@ class NodeSettings:
 
     @property
     def history_bytes_max(self) -> int:
-        """The limit of the history. Several groups have none, because they have no common revision."""
+        """The most bytes of key history to keep for watches and reads of past revisions.
+
+        The default is one segment with etcd's API, and otherwise a sixteenth of one. A cluster with several groups
+        keeps no history, because the groups have no common revision.
+        """
         default = min(HISTORY_BYTES_MAX, self.wal.segment_bytes // (1 if self.etcd else 16))
         return (self.history_bytes or default) if self.groups == 1 else 0
 
@@ -451,6 +463,7 @@ class NodeConfig(NodeSettings):
         _check_options(self.entry_options)
 
     def _shortest_timeout_ms(self) -> int:
+        """Return the minimum election timeout, from the timers that were set at run time if there are any."""
         if self.tuned_timers:
             return Timers(*self.tuned_timers).election_ms_min
         return NodeSettings._shortest_timeout_ms(self)
@@ -508,6 +521,7 @@ class NodeConfig(NodeSettings):
 
 
 def _check_format(version: object) -> None:
+    """Raise `ConfigError` unless `version` is a format of the configuration file that this release can read."""
     if type(version) is not int or version < 1:
         raise ConfigError(f"format: expected {CONFIG_FORMAT}, got {version!r}")
     if version > CONFIG_FORMAT:
@@ -616,6 +630,7 @@ def check_members(voters: tuple[int, ...], most: int = NODES_MAX) -> None:
 
 
 def _check_timers(heartbeat_ms: int, election_ms_min: int, election_ms_max: int) -> None:
+    """Raise `ConfigError` unless each timer is in range, and heartbeat < minimum timeout <= maximum timeout."""
     _require_int("heartbeat_ms", heartbeat_ms, 1, TIMER_MS_MAX)
     _require_int("election_ms_min", election_ms_min, 1, TIMER_MS_MAX)
     _require_int("election_ms_max", election_ms_max, 1, TIMER_MS_MAX)
@@ -627,7 +642,7 @@ def _check_timers(heartbeat_ms: int, election_ms_min: int, election_ms_max: int)
 
 
 def _check_log_policy(policy: SyncPolicy, election_ms_min: int) -> None:
-    """Refuse policies that a log could use but a node could not."""
+    """Raise `ConfigError` if the log's queue is too small, or if its wait before a sync would make elections fail."""
     if policy.queue_bytes_max < LOG_QUEUE_BYTES_MIN:
         raise ConfigError(
             f"wal.queue_bytes_max: {policy.queue_bytes_max} is too small for the data that can wait"
@@ -641,6 +656,7 @@ def _check_log_policy(policy: SyncPolicy, election_ms_min: int) -> None:
 
 
 def _check_options(options: Mapping[str, EntryOption]) -> None:
+    """Raise `ConfigError` if there are too many `entry_options`, or a value is not a string, number or bool."""
     if len(options) > ENTRY_OPTIONS_MAX:
         raise ConfigError(
             f"entry_options: expected at most {ENTRY_OPTIONS_MAX} options, got {len(options)}"

@@ -41,7 +41,10 @@ def check_format(where: object, found: int, newest: int) -> None:
 
 
 def has_known_format(directory: Path, newest: int) -> bool:
-    """Return False if the directory's `FORMAT` is damaged. Raises `NewerFormatError`, OSError."""
+    """Return whether the directory's `FORMAT` file is missing or names a version up to `newest`.
+
+    Return False if the file is damaged. Raises `NewerFormatError` for a later version, and OSError.
+    """
     try:
         with (directory / FORMAT_FILE).open("rb") as file:
             found = _LINE.match(file.read(64))
@@ -63,7 +66,10 @@ def require_known_format(directory: Path, newest: int) -> None:
 
 
 def mark_format(directory: Path, version: int) -> None:
-    """Write the directory's `FORMAT` if it has none. Raises OSError."""
+    """Write the directory's `FORMAT` file if it has none. Raises OSError, except on a full disk.
+
+    A full disk is ignored, because a missing file means version 1 too.
+    """
     assert version == 1, (
         "a later version must replace the file, and must not skip it on a full disk"
     )

@@ -79,7 +79,10 @@ def recognise_directory(data_dir: Path, identity: Identity) -> None:
 
 
 def recognise(data_dir: Path, text: bytes | None, identity: Identity) -> None:
-    """Check the content of the identity file of a node that has run before. None: the file is missing."""
+    """Check that `text`, the content of a directory's identity file, names this node, which has run there before.
+
+    `text` is None if the file is missing; that raises LostLogError. Wrong content raises `IdentityError`.
+    """
     if text is None:
         raise LostLogError(
             str(data_dir),
@@ -103,6 +106,7 @@ def read_identity(data_dir: Path) -> Identity | None:
 
 
 def _read(path: Path) -> bytes | None:
+    """Return the content of an identity file, up to `IDENTITY_BYTES_MAX`; None if the file does not exist."""
     try:
         with path.open("rb") as file:
             return file.read(IDENTITY_BYTES_MAX)
@@ -111,6 +115,7 @@ def _read(path: Path) -> bytes | None:
 
 
 def _decode(path: Path, text: bytes) -> Identity:
+    """Parse the content of the identity file at `path`. Raises `IdentityError` if it is malformed or too new."""
     try:
         document = json.loads(text)
         version = document["format"]
@@ -168,6 +173,7 @@ def _refuse_orphans(data_dir: Path) -> None:
 
 
 def _compare(data_dir: Path, found: Identity, wanted: Identity) -> None:
+    """Raise `IdentityError` if the directory belongs to another cluster or another node than the `wanted` one."""
     if found.cluster_id != wanted.cluster_id:
         raise IdentityError(
             NodeExit.FOREIGN_IDENTITY,

@@ -29,7 +29,11 @@ class FairShares:
         self.total = sum(self._sizes)
 
     def of(self, limit: int) -> int:
-        """Return the most that one user may have, so that all together stay within `limit`."""
+        """Return the most that one user may have, so that all together stay within `limit`.
+
+        Go through the users from the smallest on. Each one that needs no more than an equal part of what is left
+        keeps its size. The remaining users, at least the largest one, divide the rest equally.
+        """
         if limit not in self._shares:
             left, users = limit, len(self._sizes)
             for size in self._sizes[:-1]:
@@ -41,8 +45,8 @@ class FairShares:
 
 
 def is_exhausted(limit: int, *, total: int, own: int) -> bool:
-    """Tell whether a user that has `own` of the `total` pending must be refused more.
+    """Tell whether a shared `limit` refuses more to a user that holds `own` of the `total` pending amount.
 
-    One with nothing pending is admitted up to twice the limit, so that stuck users do not block the others.
+    A user with nothing pending is admitted up to twice the limit, so that stuck users do not block the others.
     """
     return total >= (limit if own else 2 * limit)

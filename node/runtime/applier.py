@@ -67,7 +67,10 @@ class Applier:
         return self.index < core.commit and (not self.on_disk or self.index < core.durable_index)
 
     def step(self) -> AppliedBatch | None:
-        """Continue `steps`, or begin the next batch. Return that batch once it is complete."""
+        """Do one step of the snapshot or batch in progress, or begin the next batch.
+
+        Return the batch if this step has completed it. Otherwise, and for every step of a snapshot, return None.
+        """
         if self.steps is None:
             self.steps = self._apply_in_steps()
         applied = next(self.steps, None)
@@ -76,7 +79,7 @@ class Applier:
         return applied
 
     def _load_in_steps(self, snapshot: Loaded) -> Iterator[None]:
-        """Load one chunk of a snapshot per step."""
+        """Load one chunk of a snapshot per step, and then set the applied index to the end of the snapshot."""
         try:
             yield from self._machine.load(snapshot.chunks)
         except ValueError as error:
@@ -85,7 +88,10 @@ class Applier:
         self.steps = None
 
     def _apply_in_steps(self) -> Generator[AppliedBatch | None]:
-        """Apply the next batch. The last step yields it."""
+        """Apply the next committed batch, and advance the applied index.
+
+        Each step yields None, except the last one, which yields the batch with its outcomes.
+        """
         group = self._core.config.group
         batch = self._store.read(group, Index(self.index + 1))
         meta = batch.meta
@@ -93,12 +99,14 @@ class Applier:
         assert last_index <= self._core.commit, "only whole batches are committed"
         body = self._compression.plain(batch)
         outcomes = yield from self._machine.apply_in_steps(meta, batch.leader_time_ms, body)
+        # `run` is set if all entries have succeeded with consecutive revisions. Then none was skipped.
         if not outcomes.run:
             for position in outcomes.places_of(OutcomeCode.BAD_OPERATION):
                 self._report_skipped(meta.base_index + position)
         self.index = last_index
         self.entries += meta.count
         self.bytes += meta.size
+        # Free the memory of a large batch, unless we lead and must still send it to a follower.
         if meta.size >= UNCACHED_BYTES_MIN:
             leadership = self._core.leadership
             if leadership is None or leadership.has_sent(last_index):

@@ -67,7 +67,12 @@ class _Pauses:
         self._was_busy = False
 
     def check(self, now: int, *, has_lagging: bool, is_busy: bool) -> None:
-        """Begin or end a pause. `is_busy` says that new entries are waiting for the network."""
+        """Update the pause time that new writes owe to lagging followers, and begin or end a pause.
+
+        `is_busy` says that new entries are waiting for the network. While a follower lags, busy time adds half its
+        length to the debt, and all other time pays the debt off. The debt is cancelled when no follower lags, or
+        when a pause has lasted `_HOLD_NS_MAX`.
+        """
         passed_ns = max(0, now - self._checked_at)
         if self._had_lagging:
             change_ns = passed_ns // _BUSY_PER_PAUSE if self._was_busy else -passed_ns
@@ -107,7 +112,11 @@ class Backpressure:
         self.is_watched = True
 
     def check(self, now: int) -> None:
-        """Decide anew which writes wait."""
+        """Examine the messages that wait for the network, and tell each group whether to hold its writes.
+
+        A pause can help a lagging follower only if our network limits it, so followers that are slow by themselves
+        are ignored.
+        """
         unsent = self._unsent()
         led = self._led_with_unsent(unsent)
         lagging = set()
@@ -122,7 +131,8 @@ class Backpressure:
         self._pauses.check(now, has_lagging=self.has_lagging, is_busy=any(queues.values()))
         if self.has_lagging:
             self._lagged_at = now
-        # Nothing waits here while a lagging follower stores what it got, so the ration outlasts the lag.
+        # A rationed group proposes one batch per turn. While a lagging follower stores what it has received,
+        # nothing waits here and it does not seem to lag. So rationing continues for a while after the lag.
         is_rationed = 0 <= now - self._lagged_at < _STORED_NS_MAX
         self.is_watched = is_rationed or bool(unsent.sizes)
         self._hold(queues, is_rationed=is_rationed)
@@ -134,24 +144,35 @@ class Backpressure:
         return [group for group in groups if group.core.leadership]
 
     def _hold(self, queues: Mapping[GroupRuntime, int], *, is_rationed: bool) -> None:
-        """Tell the groups how to hold their writes. `queues` has the bytes that wait for each one's quorum."""
+        """Set for each group the backlog size below which it proposes nothing.
+
+        `queues` has the bytes that wait to be sent to each group's quorum. With `is_rationed`, all groups propose
+        at most one batch per turn, and only when nothing waits for their quorum.
+        """
+        # Cancel the holds of the previous check.
         for group in self._holding:
             group.writes.hold(0)
         self._holding = self._groups if is_rationed else list(queues)
         for group in self._holding:
             queued_bytes = queues.get(group, 0)
             if self._pauses.is_pausing or (is_rationed and queued_bytes):
+                # No backlog reaches this size, so all writes wait.
                 below_bytes = FOREVER
             else:
                 below_bytes = min(queued_bytes // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
             group.writes.hold(below_bytes, is_rationed=is_rationed)
 
     def _is_slow(self, core: Core, peer: NodeId, unsent: Unsent, now: int) -> bool:
-        """Tell whether a follower's own link, NIC or disk limits it: it is late to acknowledge what has left us."""
+        """Tell whether a follower is limited by its own link, NIC or disk, and not by our network.
+
+        That is so if its link is slower than the others, or if it takes too long to acknowledge an Append that has
+        left this node. To measure that time, this method tracks one such Append per follower.
+        """
         assert core.leadership is not None
         group = core.config.group
         progress = core.leadership.progress[peer]
         departed = self._departed.get((group, peer))
+        # Track a new Append if the tracked one was acknowledged, or must be sent again.
         if departed is None or not progress.match < departed.last_index < progress.next:
             last_index = _last_departed(progress, unsent.sizes[peer, (Append, group)])
             departed = _Departed(last_index, now)
@@ -161,7 +182,10 @@ class Backpressure:
 
 
 def _last_departed(progress: Progress, unsent_bytes: int) -> Index:
-    """Return the end of the newest unacknowledged Append that is not among the `unsent_bytes`; 0 if there is none."""
+    """Return the last index of the newest unacknowledged Append that has left this node; 0 if there is none.
+
+    Appends leave in order, so the newest ones, with a total of `unsent_bytes`, are still waiting here.
+    """
     for last_index, size in reversed(progress.inflight):
         if unsent_bytes <= 0:
             return last_index
@@ -170,9 +194,13 @@ def _last_departed(progress: Progress, unsent_bytes: int) -> Index:
 
 
 def _lagging(core: Core, unsent: Unsent) -> list[NodeId]:
-    """Return the followers for which a snapshot or committed entries wait. Writes never pause for a permanent learner."""
+    """Return the followers that are catching up: a snapshot or old entries for them wait in our send queue.
+
+    Permanent learners are left out, because writes never pause for them.
+    """
     assert core.leadership is not None
     group = core.config.group
+    # A follower that keeps up lacks only the uncommitted entries, plus a margin for headers.
     usual_bytes = core.uncommitted_bytes + _LAG_BYTES_MIN
     lagging = []
     for peer, progress in core.leadership.progress.items():
@@ -187,7 +215,11 @@ def _lagging(core: Core, unsent: Unsent) -> list[NodeId]:
 
 
 def _quorum_queue(core: Core, unsent: Unsent, lagging: Collection[int]) -> int:
-    """Return the bytes behind which a new batch would wait on its way to a quorum."""
+    """Return how many queued bytes a new batch would wait behind before it reaches a quorum.
+
+    That is the send queue of the last follower that the quorum needs, counting from the shortest queue. Only voters
+    that answer and do not lag count. If there are too few of them, return 0.
+    """
     assert core.leadership is not None
     voters = core.membership.voters
     queues = sorted(

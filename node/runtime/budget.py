@@ -70,7 +70,11 @@ class ReplayBudget:
         """The bytes that each group had applied since its snapshot, when the last round began."""
 
     def trailing_bytes(self, group: GroupId, bytes_max: int) -> int:
-        """Return a group's share of the log that is kept before a snapshot."""
+        """Return how much log a group keeps before its snapshot, for followers that are slightly behind.
+
+        That is `bytes_max` until the first round. Afterwards it is also limited to a third of what the group had
+        applied between its previous snapshot and the latest round.
+        """
         if self._grown is None:
             return bytes_max
         return min(bytes_max, self._grown.get(group, 0) // TRAILING_SHARE)
@@ -78,7 +82,11 @@ class ReplayBudget:
     def check(
         self, groups: Collection[GroupRuntime], work_min: int, log_bytes: Callable[[int], int]
     ) -> None:
-        """Begin a round if one is due. `log_bytes` returns the log that a state of some size may have."""
+        """Begin a round of snapshots if replaying the logs would take too much work, or read too many bytes.
+
+        Only groups whose log costs more to replay than their state costs to write count, and the round consists of
+        them. The limit of work is at least `work_min`. `log_bytes` maps the size of a state to the limit of bytes.
+        """
         debts = [_debt_of(group) for group in groups if group.applied > group.snapshot_index]
         due = [debt for debt in debts if debt.is_worth_a_snapshot]
         replay_work = sum(debt.work for debt in due)

@@ -40,6 +40,9 @@ is appended again, in slices: one per turn, the next when that is durable. Two e
 One snapshot and one copy at a time. A snapshot that fails releases nothing, and its group is tried again
 after a pause, which doubles with each failure in a row. A large snapshot for which the disk has no space
 fails before it writes anything: otherwise it would take the last space from the logs.
+
+Terms: a group's *tail* is all the log that it has not released. The *head* is the segment that is being written. A
+group *pins* the segments from its oldest batch up to the head, because they cannot be reused.
 """
 
 from __future__ import annotations
@@ -115,12 +118,16 @@ class CompactionPolicy:
     """Whether a group keeps less than its part of `trailing_bytes` if it writes little (`ReplayBudget`)."""
 
     def log_bytes(self, state_bytes: int) -> int:
-        """Return how much the log grows between two snapshots of a state."""
+        """Return by how many bytes the log may grow between two snapshots of a state of `state_bytes`.
+
+        That is `log_states` times the state, and at least `log_bytes_min`. A small state gets the factor
+        `log_states_small`, up to the result for a state of `log_bytes_min`.
+        """
         small = min(self.log_states_small * state_bytes, self.log_states * self.log_bytes_min)
         return int(max(self.log_bytes_min, small, self.log_states * state_bytes))
 
     def within(self, share_bytes: int) -> CompactionPolicy:
-        """Return this policy, with at most `share_bytes` for each purpose."""
+        """Return this policy with each of its three byte limits reduced to `share_bytes`, the disk space for each."""
         if share_bytes >= max(self.log_bytes_min, self.trailing_bytes, self.retain_bytes_max):
             return self
         return replace(
@@ -174,7 +181,10 @@ class _Ages:
         self._marks: deque[_Mark] = deque()
 
     def mark(self, now: int, last_index: int, span_ns: int) -> None:
-        """Note the end of the log, if the last mark is old enough."""
+        """Record that the log ends at `last_index` now, unless the previous mark is too recent.
+
+        The marks are spaced so that `AGE_MARKS_MAX` of them cover `span_ns`. Older marks are dropped.
+        """
         marks = self._marks
         interval_ns = math.ceil(span_ns / AGE_MARKS_MAX)
         if not marks or now - marks[-1].at >= interval_ns:
@@ -183,7 +193,7 @@ class _Ages:
                 marks.popleft()
 
     def older_than(self, moment: int) -> int:
-        """Return the index that the log had reached at `moment`; 0 if unknown."""
+        """Return the last index that is known to have been in the log at `moment`; 0 if no mark is that old."""
         index = 0
         for at, last_index in self._marks:
             if at > moment:
@@ -248,7 +258,7 @@ class Compactor:
 
     @property
     def busy(self) -> bool:
-        """Whether there is work for another slice now."""
+        """Whether the next turn should run at once: to send messages, write a snapshot, copy a tail or release log."""
         if self.quorum_sync.outbox:
             return True
         if self._active is None and not self._copies:
@@ -294,7 +304,11 @@ class Compactor:
         return self._active is not None and self._active.group == group
 
     def step(self, now: int, slice_ns: int) -> None:
-        """Do one slice of work, of about `slice_ns`."""
+        """Do one turn's share of compaction.
+
+        Collect a finished snapshot, check the groups if that is due, and begin the next snapshot. Then copy one
+        slice of a tail, and pass chunks to the snapshot's writer for about `slice_ns`.
+        """
         if self._active is not None:
             self._take_completion(self._active)
         head = self._store.head_number
@@ -307,6 +321,7 @@ class Compactor:
             self._continue_round()
         if self._copies and self._can_copy:
             self._copy_slice()
+        # `quorum_sync.step` returns False if a quorum has not synced the snapshot's entries in time.
         if self._active is not None and not self.quorum_sync.step(now):
             self._give_up(self._active)
         if self._active is not None and self._can_read_out:
@@ -326,6 +341,7 @@ class Compactor:
         self._retries.pop(done.group, None)
         if not self._budget.round:  # a check after each of its groups would take quadratic time
             self._check_at = 0  # so that the log is released, and because another group may be due
+        # The budget has asked for a new segment, so that the current one can be released.
         if self._budget.ends_segment:
             self._budget.ends_segment = False
             self._store.end_segment()
@@ -342,7 +358,7 @@ class Compactor:
         self._failed(SnapshotDone(active.group, active.place, error))
 
     def _failed(self, done: SnapshotDone) -> None:
-        """Count a failure, and start a pause for the group."""
+        """Record a failed snapshot, and schedule the group's retry. The pause doubles with each failure in a row."""
         self.snapshots_failed += 1
         self.last_failure = done
         last_pause_ns = self._retries.get(done.group, _Retry()).pause_ns
@@ -361,7 +377,7 @@ class Compactor:
         runtime.bytes_at_snapshot = -_ALWAYS_DUE
 
     def hurry(self, group: GroupId) -> None:
-        """Take the next snapshot of a group now, unless one is being written."""
+        """Make a group's snapshot due at the next step, unless one is being written already."""
         if not self.writes(group):
             self._groups[group].bytes_at_snapshot = -_ALWAYS_DUE
             self._check_at = 0
@@ -372,6 +388,7 @@ class Compactor:
         self._shortage.check(self._clock.now_ns())
         self._share_bytes = self._store.space.share_bytes // self._sharing
         self._limits = self.policy.within(self._store.space.share_bytes)
+        # Record where each log ends now, so that the age of its entries is known later.
         if self.policy.retain_ns:
             now = self._clock.now_ns()
             for number, group in self._groups.items():
@@ -380,6 +397,7 @@ class Compactor:
             self._share_limits()
         for group in self._groups.values():
             self._release(group)
+        # If the node limits the log that a restart replays, see whether that limit calls for snapshots.
         if self.policy.work_min and self._active is None and not self._budget.round:
             groups = [group for group in self._groups.values() if not self._must_wait(group)]
             self._budget.check(groups, self.policy.work_min, self._limits.log_bytes)
@@ -387,9 +405,10 @@ class Compactor:
         self._plan_copies(pinning)
 
     def _begin_due_snapshot(self) -> dict[GroupId, int]:
-        """Begin the snapshot of the first group that is due.
+        """Begin a snapshot of the first group that is due and not waiting for a retry, unless one is being written.
 
-        Return the groups that are not due although they pin too many segments, each with that number.
+        Return the groups that pin too many segments but are not due, each with its number of pinned segments. Their
+        tails must be copied instead.
         """
         pinned_max = self._pinned_max()
         pinning = {}
@@ -404,23 +423,31 @@ class Compactor:
         return pinning
 
     def _plan_copies(self, pinning: Mapping[GroupId, int]) -> None:
-        """Queue the tails whose copies would free segments. `pinning` has the segments that each group pins."""
+        """Queue the tails that should be copied to the head of the log, so that old segments can be reused.
+
+        `pinning` maps each group that pins too many segments to their number. Groups that are already being copied
+        or snapshotted are skipped.
+        """
         copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
         # A tail that is too large to copy keeps its segments, so it is no use to move another one out of them.
-        stuck = 0
+        pinned_by_large_tails = 0
         for number, pinned in pinning.items():
             if self._groups[number].core.log.bytes > copied_max:
-                stuck = max(stuck, pinned)
+                pinned_by_large_tails = max(pinned_by_large_tails, pinned)
         busy = {copy.group for copy in self._copies}
         if self._active is not None:
             busy.add(self._active.group)
         for number, pinned in pinning.items():
-            if pinned > stuck and number not in busy:
+            if pinned > pinned_by_large_tails and number not in busy:
                 log = self._groups[number].core.log
                 self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
 
     def _share_limits(self) -> None:
-        """Find each group's part of the log that the node may keep."""
+        """Divide the node's three limits on kept log fairly among its groups.
+
+        The limits apply to the log before a snapshot, the log that is younger than `retain_ns`, and the log that is
+        held for lagging voters.
+        """
         groups = self._groups.values()
         self._logs = FairShares(group.core.log.bytes for group in groups)
         if self.policy.retain_ns:
@@ -436,7 +463,7 @@ class Compactor:
                 group.wake(self._clock.now_ns())
 
     def _must_wait(self, group: GroupRuntime) -> bool:
-        """Tell whether a group's last snapshot has just failed, or is being fetched."""
+        """Tell whether a group's next snapshot must wait: a follower fetches the present one, or it has just failed."""
         leadership = group.core.leadership
         if leadership is not None and leadership.is_snapshot_fetched:
             return True
@@ -444,7 +471,11 @@ class Compactor:
         return retry is not None and self._clock.now_ns() < retry.at
 
     def _continue_round(self) -> None:
-        """Begin the next snapshot of the budget's round. A group that cannot be frozen now stays in it."""
+        """Begin a snapshot of the next group that the replay budget has queued (`ReplayBudget.round`).
+
+        A group leaves the queue if it has nothing new or must wait. It moves to the end of the queue if it is in
+        the middle of a batch or snapshot, or if its applied entries are not durable yet.
+        """
         waiting = self._budget.round
         for _ in range(len(waiting)):
             number = waiting.popleft()
@@ -457,17 +488,17 @@ class Compactor:
             waiting.append(number)
 
     def _trailing_bytes(self, group: GroupRuntime) -> int:
-        """Return how much log a group keeps before its snapshot."""
+        """Return how many bytes of log a group keeps before its snapshot, for followers that are slightly behind."""
         fair_bytes = self._logs.of(self._limits.trailing_bytes)
         if not self.policy.shares_trailing:
             return fair_bytes
         return self._budget.trailing_bytes(group.core.config.group, fair_bytes)
 
     def _pinned_max(self) -> int:
-        """Return how many segments a group may pin.
+        """Return how many old segments a group may keep from reuse before it is snapshotted or its tail is copied.
 
-        If all tails together are large, copying them would push the first one out of bounds again, for ever.
-        So they may then pin twice their size.
+        Copying tails grows the log, which can put the oldest tail over the limit and trigger endless copying. So
+        once the tails total half a segment, allow at least twice their size.
         """
         tail_bytes = sum(group.core.log.bytes for group in self._groups.values())
         segment_bytes = self._store.segment_bytes
@@ -476,17 +507,22 @@ class Compactor:
         return max(self.policy.pinned_segments_max, 2 * math.ceil(tail_bytes / segment_bytes))
 
     def _due(self, group: GroupRuntime, *, pinning: bool) -> bool:
-        """Tell whether it is time for a group's snapshot. `pinning`: the group pins too many segments."""
+        """Tell whether a group should take a snapshot now. `pinning` says that the group pins too many segments.
+
+        A snapshot needs newly applied entries that are durable. It is then due if the last one failed (on a node
+        with a replay budget), if it frees pinned log, if it frees space on a full disk, or if the log has grown
+        enough.
+        """
         core = group.core
         has_news = group.applied > group.snapshot_index
         if group.is_loading or not has_news or core.durable_index < group.applied:
             return False
         if self._limits.work_min and core.config.group in self._retries:
-            return (
-                True  # the failed snapshot may be from a round of the budget, which is over by now
-            )
+            # The replay budget may have asked for the failed snapshot, and its round is over by now.
+            return True
         grown_bytes = group.applier.bytes - group.bytes_at_snapshot
         state_bytes = group.machine.state_bytes
+        # An early snapshot is worthwhile if it frees at least as many bytes as it writes.
         if pinning and core.release_limit > group.snapshot_index:
             freed_bytes = min(grown_bytes, core.log.bytes - self._trailing_bytes(group))
             if freed_bytes >= max(1, state_bytes):
@@ -497,10 +533,11 @@ class Compactor:
         if core.leadership is not None and core.leadership.keeps_snapshot:
             # A follower needs the present snapshot, and a new one would make it begin again.
             log_bytes = max(log_bytes, core.config.hold_bytes_max)
+        # When the disk is short of space, the second limit is the lower one.
         return grown_bytes >= min(log_bytes, state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
-        """Append the next slice of the first tail again."""
+        """Copy the next batches of the first queued tail to the head of the log. Dequeue the tail if none is left."""
         copy = self._copies[0]
         log = self._groups[copy.group].core.log
         # Meanwhile the log may have been released or truncated, and grown again with other batches.
@@ -528,6 +565,7 @@ class Compactor:
             return
         membership = group.core.memberships.committed(group.core.commit)
         writer = self._snapshots.begin(group_id, place, membership)
+        # If the replay budget has queued this group, this snapshot serves that purpose too.
         with suppress(ValueError):
             self._budget.round.remove(group_id)
         frozen = group.machine.freeze()
@@ -537,7 +575,10 @@ class Compactor:
         self.quorum_sync.begin(group.core, place, self._clock.now_ns())
 
     def _read_out(self, stop_at: int) -> None:
-        """Pass chunks of the frozen state to the writer, until its queue is full or the time is over."""
+        """Pass chunks of the frozen state to the snapshot's writer, until its queue is full or the time is `stop_at`.
+
+        After the last chunk, or if the writer has failed, close the frozen state and tell the writer to finish.
+        """
         active = self._active
         assert active is not None
         while active.writer.queued_bytes <= QUEUED_BYTES_MAX:
@@ -552,7 +593,11 @@ class Compactor:
                 return
 
     def _release(self, group: GroupRuntime) -> None:
-        """Release the log up to a batch end that neither we nor any known voter needs."""
+        """Release the start of a group's log, as far as its snapshot covers it and no voter needs it.
+
+        The trailing bytes before that point stay, and so do the entries that `retain_ns` keeps. One call releases
+        at most `RELEASED_BATCHES_MAX` batches.
+        """
         core = group.core
         limit = min(group.snapshot_index, core.release_limit)
         if limit <= core.log.start.index:
@@ -572,16 +617,24 @@ class Compactor:
             self._store.release(core.config.group, index, term)
 
     def _old_enough(self, group: GroupRuntime, limit: Index) -> Index:
-        """Return the batch end up to which the log is old enough, or too large to keep for its age."""
+        """Return the index up to which the rule `retain_ns` allows a group's log to be released.
+
+        That covers all entries older than `retain_ns`. It also covers younger ones, if those before `limit` exceed
+        the group's share of `retain_bytes_max`.
+        """
         share = self._young.of(self._limits.retain_bytes_max)
         return max(group.core.log.end_with_bytes_behind(limit, share), self._last_old(group))
 
     def _last_old(self, group: GroupRuntime) -> Index:
-        """Return the batch end up to which the log is older than `retain_ns`."""
+        """Return the end of the newest batch that is entirely older than `retain_ns`, or else the log's start."""
         log = group.core.log
         moment = self._clock.now_ns() - self.policy.retain_ns
         index = self._ages[group.core.config.group].older_than(moment)
         if index >= log.last_index:
             return log.last_index
-        young = log.batch_of(index + 1)
-        return log.start.index if young is None else Index(young.base_index - 1)
+        first_young_batch = log.batch_of(index + 1)
+        return (
+            log.start.index
+            if first_young_batch is None
+            else Index(first_young_batch.base_index - 1)
+        )

@@ -113,7 +113,7 @@ class FailureDetector:
     # ---- contact -------------------------------------------------------------------------
 
     def heard(self, node: NodeId, now: int) -> bool:
-        """Note a frame from a peer. Tell whether the peer returns after a silence."""
+        """Record the arrival of a peer's frame. Return whether the peer had been silent for an election timeout."""
         silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
         self.contacts[node] = now
         self.arrivals[node] = now
@@ -133,6 +133,7 @@ class FailureDetector:
         alive = set()
         for node, heard_at in self.contacts.items():
             is_recent = heard_at >= now - self.timeouts.high
+            # Messages that arrive just after a connection broke may be the last ones of a dead process.
             outlived_loss = heard_at >= self._lost.get(node, NEVER) + _LAST_WORDS_NS
             if is_recent and outlived_loss:
                 alive.add(node)
@@ -146,10 +147,14 @@ class FailureDetector:
         return self.round_trips.latest_ns(node, now - _ROUND_TRIP_TIMEOUTS * self.timeouts.high)
 
     def take_beat(self, beat: NodeBeat) -> None:
-        """Note what a beat asks for and announces. Call `heard` first."""
+        """Handle a peer's beat: queue an answer if it asks for one, and adapt to the pace that it announces.
+
+        The caller must call `heard` first.
+        """
         if beat.ack:
             self.unanswered.append(beat)
         if beat.pace == IDLE:
+            # The sender's next beat will come late. Move its contact time ahead, so that it does not seem silent.
             self.contacts[beat.sender] += max(0, IDLE_BEAT_NS - self._beat_ns)
             self._has_pauses = True
         elif beat.pace == ALERTING:
@@ -162,7 +167,10 @@ class FailureDetector:
                 self._end_pauses(heard_at)
 
     def use(self, now: int) -> None:
-        """Note that somebody needs this node, or watches it. Then no node may be idle."""
+        """Record that this node is in use, which keeps it from becoming idle for `IDLE_NS`.
+
+        If this node or a peer has announced idle beats, return to the usual pace and plan an alert to all peers.
+        """
         self._alert_until = now + IDLE_NS
         if self._has_pauses:
             self.must_alert = True
@@ -173,7 +181,7 @@ class FailureDetector:
         return usual_ns if now < self._alert_until else IDLE_BEAT_NS - now % IDLE_BEAT_NS
 
     def _end_pauses(self, now: int) -> None:
-        """Take back the advances of the contacts, and beat at once if we lead a quiescent group."""
+        """Leave the idle pace: reset the contact times that were moved into the future, and beat at once if we lead."""
         self._has_pauses = False
         self._is_idle = False
         for node, at in self.contacts.items():
@@ -183,9 +191,10 @@ class FailureDetector:
             self._silence_checked_at = now
 
     def excuse(self, lateness: int, now: int) -> None:
-        """Add the time that this process slept to the contact times, at most a minimum timeout.
+        """Move the peers' contact times ahead by the time that this node has stalled, so that they do not seem silent.
 
-        Once per silence, as in the cores: a node that is always late must still notice a dead peer.
+        The shift is at most the minimum election timeout. Each peer gets it only once until it is heard again,
+        because a node that is always late must still notice a dead peer.
         """
         grace = min(lateness, self.timeouts.low)
         for node, at in self.contacts.items():
@@ -196,7 +205,10 @@ class FailureDetector:
     # ---- quiescent groups ------------------------------------------------------------------
 
     def note_quiescent(self, groups: Mapping[GroupId, GroupRuntime], now: int) -> list[GroupId]:
-        """Note which of `groups` became quiescent or woke up; return those that need no more turns."""
+        """Update the set of quiescent groups from the active `groups`, and plan the beats anew if it has changed.
+
+        Return the groups that are quiescent and have nothing left to apply, and so need no more turns.
+        """
         done: list[GroupId] = []
         changed = False
         for number, group in groups.items():
@@ -213,7 +225,7 @@ class FailureDetector:
         return done
 
     def wake_unheard(self, now: int) -> list[GroupRuntime]:
-        """Let the quiescent groups check that their leaders' nodes are alive; return those that woke."""
+        """If a check is due, wake the quiescent groups that miss their leader or their quorum. Return those groups."""
         if not self.quiescent or now < self._silence_check_at():
             return []
         self._silence_checked_at = now
@@ -240,17 +252,27 @@ class FailureDetector:
         return beats
 
     def _answers(self) -> list[NodeBeat]:
-        """Answer the beats that have asked. The answer to an idle node announces a pause too, unless we are in use."""
+        """Return an answer to each beat that has asked for one.
+
+        An answer announces the idle pace if this node is idle, or if the asker is idle and we are not about to
+        alert it.
+        """
         answers = []
         for question in self.unanswered:
-            pauses = self._is_idle or (question.pace == IDLE and not self.must_alert)
-            answers.append(self._beat(question.sender, ack=False, pace=IDLE if pauses else USUAL))
-            self._has_pauses |= pauses
+            announces_idle = self._is_idle or (question.pace == IDLE and not self.must_alert)
+            answers.append(
+                self._beat(question.sender, ack=False, pace=IDLE if announces_idle else USUAL)
+            )
+            self._has_pauses |= announces_idle
         self.unanswered.clear()
         return answers
 
     def _regular_beats(self, now: int) -> list[NodeBeat]:
-        """Return one beat for each peer, and plan the next ones."""
+        """Return one beat for each peer, and schedule the next ones. A node that is not in use becomes idle here.
+
+        An idle node asks every peer for an answer. Otherwise it asks only the peers that have been silent for a
+        while.
+        """
         if now >= self._alert_until and self._beat_ns < IDLE_BEAT_NS:
             self._is_idle = True
             self._has_pauses = True
@@ -264,7 +286,10 @@ class FailureDetector:
         ]
 
     def _plan_beats(self, now: int) -> None:
-        """Find out, from the quiescent groups, whether to send beats, and whose silence matters."""
+        """Start or stop our beats, depending on whether we lead a quiescent group.
+
+        Also record which other nodes lead quiescent groups, because their silence must wake those groups.
+        """
         leaders = {group.core.leader for group in self.quiescent.values()}
         leads = bool(self.peers) and self._config.node in leaders
         if not leads:
@@ -276,17 +301,23 @@ class FailureDetector:
         self._leaders = tuple(sorted(leaders - {self._config.node}))
 
     def _silence_check_at(self) -> int:
-        """Return when the quiescent groups must next check for silence: one timeout after the oldest sign of life."""
+        """Return when the quiescent groups must next check for silent nodes; FOREVER if there is nothing to check.
+
+        As a follower, this node checks one election timeout after the oldest contact with a leader. As a leader, it
+        checks its quorum once per election timeout.
+        """
         timeout_ns = self.timeouts.low
-        signs = [self.contacts.get(node, NEVER) for node in self._leaders]
+        timeout_starts = [self.contacts.get(node, NEVER) for node in self._leaders]
         if self._leads and self._is_idle:
-            signs.append(self._beat_at - timeout_ns)  # an idle leader checks with its next beat
+            timeout_starts.append(
+                self._beat_at - timeout_ns
+            )  # an idle leader checks with its next beat
         elif self._leads:
-            signs.append(self._silence_checked_at)
-        if not signs:
+            timeout_starts.append(self._silence_checked_at)
+        if not timeout_starts:
             return FOREVER
         # A silence that the last check has seen must not make the next check due at once.
-        return max(min(signs) + timeout_ns, self._silence_checked_at + 1)
+        return max(min(timeout_starts) + timeout_ns, self._silence_checked_at + 1)
 
     def _beat(self, to: NodeId, *, ack: bool, pace: int = USUAL) -> NodeBeat:
         return NodeBeat(GroupId(0), self._config.node, to, Term(0), ack, pace)
@@ -294,7 +325,11 @@ class FailureDetector:
     # ---- the loop's own lag --------------------------------------------------------------
 
     def note_lag(self, lag_ns: int, now: int) -> bool:
-        """Note how late, or how long, a turn was. Return whether that has changed `timeouts`."""
+        """Record how late or how long a turn was, and count it as a stall if that exceeds half an election timeout.
+
+        Every `_LAG_CHECK_NS`, adapt the election timeouts to the 99th percentile of the lag, if there are enough
+        samples. Return whether `timeouts` has changed.
+        """
         self._lag.add(lag_ns)
         if lag_ns > self.timeouts.low // 2:
             stalls = self.stalls

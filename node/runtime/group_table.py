@@ -60,7 +60,12 @@ class GroupTable:
     # ---- groups for partitions -------------------------------------------------------------
 
     def join(self, number: GroupId) -> GroupRuntime | None:
-        """Return a group, if the cluster can have it. An unused one is created, so that it can vote and follow."""
+        """Return the group with this number; None if the cluster has no such group.
+
+        A group for partitions is created at its first use, with the settings that the other groups have received.
+        It can vote and follow at once, but with an empty log it campaigns only after it has learned its first
+        voters.
+        """
         if number not in self.unused:
             return self.groups.get(number)
         group = self.unused.pop(number)()
@@ -77,7 +82,11 @@ class GroupTable:
         return group
 
     def start(self, number: GroupId) -> GroupRuntime | None:
-        """Return a group that group 0 says is in use. It may campaign if the members have never changed."""
+        """Create a group that group 0 has assigned to a partition, if necessary, and return it as `join` does.
+
+        If the cluster's members have never changed, the configured voters are the group's first voters. Then the
+        group may campaign.
+        """
         group = self.join(number)
         root = self.key_groups[0].core
         # A snapshot may have replaced the entries that would show a change.
@@ -87,7 +96,7 @@ class GroupTable:
         return group
 
     def begin(self, numbers: Iterable[GroupId], voters: tuple[NodeId, ...], now: int) -> None:
-        """Tell groups their first voters (see `Core.begin_with`)."""
+        """Create these groups if necessary, and tell them their first voters (see `Core.begin_with`)."""
         for number in numbers:
             group = self.join(number)
             if group is not None:
@@ -102,7 +111,10 @@ class GroupTable:
         learners: tuple[NodeId, ...] = (),
         down: Collection[int] = (),
     ) -> None:
-        """Let every group that we lead change its voters (`members.change`). Repeat it until done."""
+        """Move each group that we lead one step towards these `voters` and permanent `learners` (`members.change`).
+
+        A membership change takes several steps, so the caller repeats this call until all groups are done.
+        """
         target = Membership(voters, permanent_learners=learners)
         for group in self.groups.values():
             core = group.core
@@ -114,7 +126,7 @@ class GroupTable:
             members.change(group.policy, target, silent, down)
 
     def note_members(self) -> None:
-        """Tell the failure detector which other nodes there are, after the members of a group have changed."""
+        """Record the memberships of the active groups, and tell the failure detector the nodes of all groups."""
         for number, group in self.active.items():
             self.memberships[number] = group.core.membership
         nodes = {node for membership in self.memberships.values() for node in membership.members}
@@ -123,7 +135,11 @@ class GroupTable:
     # ---- settings and news for all groups --------------------------------------------------
 
     def limit_batches(self, writes_max: int) -> None:
-        """Put at most so many writes of clients into each new batch; 0: no limit."""
+        """Put at most `writes_max` writes of clients into each new batch; 0 means no limit.
+
+        Each batch then takes one sync. The groups share `SYNCS_AHEAD` batches that may wait for the disks at a
+        time, but each group gets at least one.
+        """
         syncs_ahead = max(1, SYNCS_AHEAD // len(self.key_groups))
         for group in self.key_groups:
             group.writes.limit_batches(min(writes_max, BATCH_ENTRIES_MAX), writes_max * syncs_ahead)

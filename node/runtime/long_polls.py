@@ -62,7 +62,10 @@ class LongPolls:
         """No parked read has an event up to this revision."""
 
     def park(self, request: ReadRequest, state: State) -> bool:
-        """Keep a read if it asks to wait and has no news. Return whether it is kept. Raises `TooManyWaitsError`."""
+        """Park a read if it is a long poll for events and no matching event exists yet. Return whether it was parked.
+
+        An earlier parked read of the same reader is ended. Raises `TooManyWaitsError` if too many reads wait.
+        """
         match request.queries:
             case [[3, packed]] if type(packed) is bytes:  # one query of etcd's model
                 query = waiting_query(packed)
@@ -86,7 +89,10 @@ class LongPolls:
         return True
 
     def notice(self, state: State) -> None:
-        """End the reads that have news. While any is parked, call this after each batch and snapshot."""
+        """End the parked reads whose key range contains a key that has changed since the last call.
+
+        While any read is parked, the caller must call this after each batch and snapshot.
+        """
         first_new = self._compared + 1
         if state.revision < first_new:
             return
@@ -95,15 +101,17 @@ class LongPolls:
         # If we cannot see all new events, any read may have news.
         is_incomplete = first_new < state.history.kept_from or len(keys) == _COMPARED_MAX
         for name, read in list(self.parked.items()):
+            # This read waits for a revision that does not exist yet.
             if read.query.revision > state.revision:
                 continue
+            # The two positions differ if a changed key lies in the range from `key` up to `bound`.
             is_touched = bisect_left(keys, read.query.key) < bisect_left(keys, read.bound)
             if is_touched or is_incomplete:
                 self._end(name)
         self._compared = state.revision
 
     def tick(self, now: int) -> None:
-        """Take the time of a turn, and end the reads whose time is over."""
+        """Record the current time, and end the parked reads whose waiting time is over."""
         if now < self._now:  # a clock that was set back must not keep them
             self._expire(FOREVER)
         self._now = now
@@ -111,21 +119,28 @@ class LongPolls:
             self._expire(now)
 
     def _expire(self, now: int) -> None:
-        """End the reads that wait until `now` at most."""
+        """End the parked reads whose deadline is at or before `now`, and find the next deadline."""
         for name, read in list(self.parked.items()):
             if read.until <= now:
                 self._end(name)
         self.next_deadline = min((read.until for read in self.parked.values()), default=FOREVER)
 
     def _end(self, name: _Name) -> None:
-        """Queue a parked read for its answer. It skips the revisions that are known to have no news for it."""
+        """Move a parked read to `ended`, where it waits for its answer.
+
+        Its query is rewritten to start after the revisions that were already compared, which have no events for it.
+        """
         read = self.parked.pop(name)
         query = replace(read.query, revision=max(read.query.revision, self._compared + 1))
         self.ended.append(replace(read.request, queries=([3, pack(query)],)))
 
 
 def _has_news(state: State, query: ReadEvents, bound: bytes) -> bool:
-    """Tell whether the answer to a read would be more than "nothing has happened"."""
+    """Tell whether a read of events must be answered at once, and not be parked.
+
+    That is so if a key from `query.key` up to `bound` has an event. It is also so if the read continues an earlier
+    page, if its revision was compacted, or if this node is behind the revision that the client has seen.
+    """
     is_continued = query.skip > 0
     is_compacted = query.revision < state.history.kept_from
     is_node_behind = state.revision < query.reached

@@ -58,7 +58,10 @@ class PendingSyncs:
         self.queue.append(PendingSync(number, now, tokens, deque(maxlen=LATE_MESSAGES_MAX)))
 
     def send_after(self, messages: Sequence[Message]) -> None:
-        """Send messages when the latest write is durable. The queue must not be empty."""
+        """Hold messages until the latest write is durable. There must be a pending write.
+
+        If more than `LATE_MESSAGES_MAX` messages wait for that write, the oldest are dropped and counted.
+        """
         waiting = self.queue[-1].messages
         excess = len(waiting) + len(messages) - LATE_MESSAGES_MAX
         if excess > 0:
@@ -81,7 +84,7 @@ class PendingSyncs:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the end of a pending write needs a turn at once.
+        """Whether the completion of the oldest pending write must wake the main loop for a turn at once.
 
         A leader's own write commits nothing before a follower answers. The turn for that answer, or for
         the next heartbeat, finds the write complete. So a single put costs the leader one turn less.
@@ -89,10 +92,12 @@ class PendingSyncs:
         if not self.queue:
             return False
         oldest = self.queue[0]
+        # Messages wait for the write, further writes are pending, or a trace must show when it completes.
         if oldest.messages or oldest is not self.queue[-1] or self._trace.watched:
             return True
         for number, token in oldest.tokens:
             core = self._table.groups[number].core
+            # The exception is only for a leader whose committed entries are all durable here.
             if core.leadership is None or core.durable_index < core.commit:
                 return True
             completes_quorum = core.leadership.quorum_match(token.last_index) > core.commit
@@ -101,7 +106,10 @@ class PendingSyncs:
         return False
 
     def _trace_sync(self, core: Core, token: PersistToken, took_ns: int) -> None:
-        """Note in the trace what a completed write has made durable. The core must not know of it yet."""
+        """Record in the trace which entries, term and vote a completed write has made durable.
+
+        Call this before `core.persisted`, because it compares the write with what the core knows to be durable.
+        """
         fields = {
             "index": token.last_index,
             "entries": max(0, token.last_index - core.durable_index),

@@ -27,7 +27,10 @@ class Proposer:
         self._clock = LeaderClock(machine)
 
     def propose(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
-        """Append one batch, and return the index of its first entry. `build_batch` describes the parts."""
+        """Append one batch with the current replicated time, and return the index of its first entry.
+
+        Each part is a number of entries and their encoded body (see `build_batch`).
+        """
         core = self._core
         self._clock.lead(core.term, now)
         base = Index(core.log.last_index + 1)
@@ -56,7 +59,11 @@ class Proposer:
         return FOREVER if lease is None else lease.deadline_ms - self._clock.time_ms(now)
 
     def advance_time(self, applied: Index, now: int, *, is_disk_full: bool) -> None:
-        """Append a no-op if a lease is due to end, and no other batch is under way to carry the time."""
+        """As the leader, append a no-op if a lease is due to end and all batches are applied.
+
+        Leases end only when an applied batch carries a late enough time, so an idle group needs this no-op. While
+        the disk is full, the replicated time stands still instead.
+        """
         core = self._core
         if is_disk_full:
             # Renewals may be refused now. If time passed, the leases of living clients would end.

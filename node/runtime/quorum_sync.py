@@ -58,14 +58,21 @@ class QuorumSync:
         return messages
 
     def begin(self, core: Core, place: LogStart, now: int) -> None:
-        """Ask for the entries up to `place`, unless syncs are on. The snapshot will be this node's own copy."""
+        """Start asking the peers to sync their logs up to `place`, where a new snapshot ends.
+
+        Nothing is asked if syncs have always been on, or if this node alone is a quorum. This node counts as having
+        the entries, because the snapshot will make them durable here.
+        """
         own = {core.config.node}
         if self._store.is_buffered and not is_quorum(core.membership, own):
             wait_ns = max(GIVE_UP_NS, 4 * core.timeouts.high) + core.queue_ns
             self._question = _Question(core, place, own, now, now + wait_ns)
 
     def step(self, now: int) -> bool:
-        """Repeat the question when that is due. Return False if it has taken too long."""
+        """Send `LogSync` to the peers that have not confirmed yet, every `REPEAT_NS`.
+
+        Return False, and stop asking, if no quorum has confirmed by the deadline. Otherwise return True.
+        """
         if (question := self._question) is None:
             return True
         if now >= question.deadline:
@@ -83,7 +90,11 @@ class QuorumSync:
         return True
 
     def take(self, message: LogSync | LogSyncReply) -> None:
-        """Handle a question or an answer."""
+        """Handle a peer's request to sync our log, or its confirmation of our own request.
+
+        For a request, sync and then answer, provided that our log has the entry. For a confirmation, count the
+        peer, and stop waiting once a quorum has confirmed.
+        """
         if isinstance(message, LogSync):
             if message.sender not in self._flushing and self._has(message):
                 self._flushing.add(message.sender)

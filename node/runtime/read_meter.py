@@ -17,11 +17,13 @@ def is_of_user(query: list[object]) -> bool:
     key = query[1]
     if not isinstance(key, bytes):
         return False
+    # A query of type 3 holds an encoded read in place of the key. Only the first page of a range counts.
     if query[0] == 3:  # of etcd's model
         read = unpack_read(key)
         if not isinstance(read, ReadPage) or not read.is_first:
             return False
         key = read.key
+    # The first comparison is a shortcut: all of raftdeck's own keys sort below `RESERVED_BELOW`.
     return key >= RESERVED_BELOW or not (key.startswith(LOAD_PREFIX) or is_reserved(key))
 
 

@@ -89,10 +89,10 @@ class Reads:
         return True
 
     def _make_room(self, request: ReadRequest, applied: Index) -> bool:
-        """Tell whether another read fits.
+        """Return whether another read fits the limits of the group and the node. This may refuse an older read.
 
-        On a lagging node, reads that wait for entries could fill the queue and keep local reads out, which the
-        node can answer at once. So a local read displaces the one that needs the highest index.
+        On a lagging node, reads that wait for entries could fill the queue and keep out local reads, which the node
+        can answer at once. So a local read displaces the waiting read that needs the highest index.
         """
         own = len(self.unconfirmed) + len(self.granted)
         total = self._pending.reads
@@ -112,7 +112,10 @@ class Reads:
         self._core.read(context)
 
     def take_grants(self, grants: Sequence[ReadGrant], applied: Index) -> None:
-        """Queue the reads that the core has confirmed, and refuse those that it has aborted."""
+        """Queue the reads that the core has confirmed, and refuse those that it has aborted.
+
+        The grant for one of the node's own reads goes to its callback in either case.
+        """
         for grant in grants:
             request = self.unconfirmed.pop(grant.context, None)
             if request is None:
@@ -126,7 +129,10 @@ class Reads:
                 self._refuse(request, Status.READ_ABORTED)
 
     def serve_next(self, applied: Index) -> None:
-        """Answer one long poll that has ended, and one read whose index is applied."""
+        """Answer one long poll that has ended, and serve one read whose index is applied.
+
+        If that read is a long poll without new events, it is parked instead of answered.
+        """
         if self.long_polls.ended:
             self._answer(self.long_polls.ended.popleft(), applied)
         if not self.granted or self.granted[0].index > applied:

@@ -30,7 +30,11 @@ WriteKey = tuple[int, int, int]
 
 
 def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
-    """Return what all attempts of a write have in common; None if it is below `bytes_min`, or has no session."""
+    """Return the key that identifies a write and all its retries, from the header of its first entry.
+
+    The key is the session, the first sequence number and the number of entries. A request that opens a session is
+    identified by its nonce. Return None if the entries are smaller than `bytes_min`, or have no such identity.
+    """
     start = LENGTH_BYTES * request.count
     if len(request.body) - start < max(bytes_min, ENTRY_HEADER_BYTES):
         return None
@@ -55,7 +59,11 @@ class Retries:
         self.pending: dict[WriteKey, _Noted] = {}
 
     def expect(self, request: WriteRequest, *, bytes_min: int = LARGE_BYTES) -> WriteKey | None:
-        """Note an accepted write. If this returns a key, the caller must `take` it with the answer."""
+        """Remember an accepted write, so that its retries can wait for it, and return its key.
+
+        Return None if the write is smaller than `bytes_min`, has no key, or its key is already in use. Otherwise
+        the caller must call `take` with the key when it answers the write.
+        """
         key = _key_of(request, bytes_min)
         if key is None or key in self.pending:
             return None
@@ -63,7 +71,7 @@ class Retries:
         return key
 
     def join(self, request: WriteRequest) -> bool:
-        """Tell whether the same write is pending. Then this request gets its answer too."""
+        """If this request repeats a pending write, register it to get the same answer. Return whether it does."""
         key = _key_of(request)
         noted = self.pending.get(key) if key else None
         if noted is None or bytes(noted.body) != bytes(request.body):

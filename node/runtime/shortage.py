@@ -55,7 +55,11 @@ class Shortage:
         self._was_full = False
 
     def check(self, now: int) -> None:
-        """Set space aside for the next snapshot, and give up what the disk has no room for."""
+        """Update the space that is set aside for the next snapshot, and free space if the disk is short of it.
+
+        Log that is held for lagging voters goes first. The history of keys is shortened only after puts have been
+        refused for `HISTORY_WAIT_NS`.
+        """
         store = self._store
         first = next(iter(self._groups.values()))
         store.working.snapshot_bytes = max(map(self._size, self._groups.values()))
@@ -72,9 +76,10 @@ class Shortage:
             self._shorten_history(first, now)
 
     def wants_snapshot(self, group: GroupRuntime) -> bool:
-        """Tell whether the disk is full, and a snapshot would free more than it takes."""
+        """Tell whether the disk is full, and a new snapshot of this group would free more space than it takes."""
         if not self._store.space.disk_full:
             return False
+        # A new snapshot replaces the old one and the log since then. The gain must be an eighth, plus a minimum.
         replaced = self._stored_size(group) + group.applier.bytes - group.bytes_at_snapshot
         return self._pins(group) or replaced >= self._size(group) * 9 // 8 + GAIN_BYTES_MIN
 
@@ -108,13 +113,17 @@ class Shortage:
             return file.size()
 
     def _pins(self, group: GroupRuntime) -> bool:
-        """Tell whether a group has entries in older segments, which are larger than its snapshot."""
+        """Tell whether a group keeps old segments from reuse, and its snapshot is no larger than all old segments."""
         store = self._store
         pinned = store.pinned_segments(group.core.config.group)
         return pinned > 0 and self._size(group) <= store.older_bytes
 
     def _stop_holding(self) -> None:
-        """Allow the release of log that a voter needs, if room is short and a snapshot is cheaper."""
+        """Stop keeping log for lagging voters, if all such log takes too much of the free space.
+
+        A group stops if its held log is at least as large as its snapshot, or if it keeps old segments from reuse
+        on a full disk. Its lagging voters then fetch the snapshot.
+        """
         held = [
             (group, group.core.log.bytes_between(group.core.release_limit, group.snapshot_index))
             for group in self._groups.values()
@@ -127,7 +136,7 @@ class Shortage:
                 group.core.stop_holding()
 
     def _refuses_puts(self, group: GroupRuntime) -> bool:
-        """Tell whether we lead, and have no room or no quorum with room."""
+        """Tell whether we lead a group that cannot take puts, because our disk or too many voters' disks are full."""
         core = group.core
         if core.leadership is None:
             return False
@@ -136,7 +145,11 @@ class Shortage:
         return not self._store.space.share_bytes or not has_quorum
 
     def _shorten_history(self, group: GroupRuntime, now: int) -> None:
-        """Drop a part of the history, if it is at least half of a snapshot. Only the first group has one."""
+        """As the leader, propose to drop the oldest part of the key history, if it is at least half of a snapshot.
+
+        This waits until the whole log is applied, so that an earlier proposal has taken effect. Only group 0 has a
+        history.
+        """
         core = group.core
         size = group.machine.state.history.size
         if core.hands_over or group.applied < core.log.last_index:

@@ -35,7 +35,11 @@ class SnapshotService:
         self._transport = transport
 
     def receive(self, message: Message, now: int) -> None:
-        """Send or store a part of a snapshot's file, or take a message about the sync before a snapshot."""
+        """Handle a peer's message about snapshots.
+
+        Store a part of the file that we fetch, answer a request for a part of our own file, or pass on a message
+        about the quorum's sync before a snapshot (`node.runtime.quorum_sync`).
+        """
         if isinstance(message, SnapshotPart):
             self.transfer.take_part(message, now)
         elif isinstance(message, SnapshotFetch):
@@ -63,7 +67,10 @@ class SnapshotService:
             self.compactor.take_again(number)
 
     def replace_damaged(self) -> None:
-        """Write the snapshots again that could not be read, unless a newer one replaces them anyway."""
+        """Stop lending each snapshot that was found damaged, and ask the compactor for a new one.
+
+        Nothing is needed if a newer snapshot of that group exists or is being written.
+        """
         while self.transfer.damaged:
             number, index, reason = self.transfer.damaged.popleft()
             is_newest = self._groups[number].snapshot_index == index

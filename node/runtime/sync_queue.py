@@ -40,7 +40,10 @@ class SyncQueue:
     _since: int = NEVER
 
     def configure(self, policy: SyncPolicy, added_ns: int, disk: Disk | None, groups: int) -> None:
-        """Take the log's policy, the time that a setting adds to each sync, and an emulated disk."""
+        """Compute the delay of each sync from the log's policy, the added time `added_ns`, and the emulated disk.
+
+        If these settings can make the writes of `groups` groups queue up, start measuring the wait.
+        """
         self.disk = disk
         self.records_max = policy.records_per_job
         self.delay_ns = 1000 * policy.gather_us + added_ns
@@ -55,7 +58,7 @@ class SyncQueue:
         return bool(self.delay_ns) or 0 < self.records_max < _WRITES_PER_GROUP * groups
 
     def check(self, now: int, age_ns: int | None, groups: int, timeout_ns: int) -> bool:
-        """Take the age of the oldest pending write, if there is one. Tell whether `wait_ns` has changed.
+        """Update `wait_ns` from `age_ns`, the age of the oldest pending write, if any. Return whether it has changed.
 
         A wait that the settings cannot explain is a stalled disk. It must not delay the handover to another
         node, nor the elections after the stall.

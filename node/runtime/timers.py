@@ -59,6 +59,7 @@ def set_tempo(
         "slow": slow,
     }[tempo]
     rules = rules or Rules()
+    # The table applies these two functions to the core's and the policy's configuration of every group.
     retimed = partial(_retimed, timers, tempo, elects_as_etcd, rules)
     node.table.change_timers(retimed, partial(_preferring, tempo, rules))
     node.detector.round_trips.expect_latency(latency_ns(tempo))

@@ -96,7 +96,10 @@ class Writes:
             self._commit_delay = CommitDelay(delay_ns, siblings)
 
     def hold(self, below_bytes: int, *, is_rationed: bool = False) -> None:
-        """Propose nothing while fewer bytes wait, and if rationed, one batch per turn (`node.runtime.backpressure`)."""
+        """Propose nothing while the backlog is smaller than `below_bytes` (`node.runtime.backpressure`).
+
+        With `is_rationed`, also propose at most one batch per turn.
+        """
         self._hold_below_bytes = below_bytes
         self._is_rationed = is_rationed
 
@@ -108,20 +111,25 @@ class Writes:
     # ---- admitting -------------------------------------------------------------------------
 
     def submit(self, requests: Sequence[WriteRequest]) -> None:
-        """Queue writes for a batch, or refuse them at once. Such a refusal is definite."""
+        """Queue writes for a batch, or refuse them at once. A write that is refused here will never be applied."""
         status = self._refusal(requests)
         if status is None:
             self._enqueue(requests)
         elif len(requests) > 1:  # their sum does not fit, but some of them may
             for request in requests:
                 self.submit([request])
+        # If a leader is known, the retry of a pending write is not refused: `join` gives it that write's answer.
         elif self._core.leader == NO_NODE or not self._retries.join(requests[0]):
             (request,) = requests
             text = _FULL_LEDGER if self._has_ledger and status is Status.DISK_FULL else ""
             refuse(self._replies, self._core, (request.client, request.request_id), status, text)
 
     def _refusal(self, requests: Sequence[WriteRequest]) -> Status | None:
-        """Return why these writes cannot all be queued; None if they can."""
+        """Return the status with which to refuse these writes; None if all of them can be queued.
+
+        NOT_LEADER: we do not lead. DISK_FULL: the disk has no space for them. BUSY: too much is waiting already,
+        for these clients, for this group, for the disk or for all groups of the node.
+        """
         core = self._core
         store = self._store
         if core.leadership is None:
@@ -154,6 +162,8 @@ class Writes:
         """Add admitted writes to the backlog. The retry of a pending write waits for that write instead."""
         retries = self._retries
         now = self._meter.clock()
+        # Usually only large writes are remembered for their retries. If commits are slow, because a policy limits
+        # the batches or the oldest batch has waited long, clients will repeat small writes too.
         is_slow = self.writes_max > 0
         if self.proposed and not is_slow:
             oldest = next(iter(self.proposed.values())).pieces[0].whole
@@ -172,7 +182,10 @@ class Writes:
     # ---- proposing -------------------------------------------------------------------------
 
     def propose(self, now: int) -> None:
-        """Propose the backlog, unless it must wait. A node that no longer leads refuses it instead."""
+        """Propose the backlog, unless the commit delay holds it until `due_at`.
+
+        A node that has lost the leadership refuses the backlog instead.
+        """
         core = self._core
         was_delayed = self.due_at != FOREVER
         self.due_at = FOREVER
@@ -182,6 +195,7 @@ class Writes:
                 for queued in self.backlog.clear():
                     self._refuse_queued(queued)
             return
+        # The commit delay expects several clients to write again soon, and may wait to put them into one batch.
         if self._commit_delay.writers and not self._lease_is_ending(now):
             true_now = self._meter.clock()  # a fault may stop Raft's clock, but not this one
             wait_ns = self._commit_delay.wait_ns(self.backlog, self._proposed_requests, true_now)
@@ -191,9 +205,11 @@ class Writes:
         self._propose_backlog(now, was_delayed=was_delayed)
 
     def _propose_backlog(self, now: int, *, was_delayed: bool) -> None:
-        """Build batches from the backlog; with `writes_max`, only as far as the disks have caught up.
+        """Build batches from the backlog and propose them, until it is empty or must wait.
 
-        During a transfer of the leadership, the writes wait. Then the refusals can name the new leader.
+        With `writes_max`, proposing stops `writes_ahead` entries beyond what is committed and durable. Backpressure
+        (`hold`) may stop it too, but lease renewals can pass, and nothing is held if a lease is about to end.
+        During a transfer of the leadership all writes wait, so that their refusals can name the new leader.
         """
         core = self._core
         backlog = self.backlog
@@ -208,7 +224,7 @@ class Writes:
                 if not is_renewal:
                     if is_held:
                         return
-                    is_held = True  # this batch uses up the turn's ration
+                    is_held = True  # a rationed group proposes only this batch in this turn
             pieces = backlog.take(self.writes_max, only_first=is_renewal)
             if pieces:
                 parts = [(piece.part.count, piece.part.body) for piece in pieces]
@@ -241,16 +257,18 @@ class Writes:
         assert batch.term == meta.term, "`refuse_lost` removes what another leader has replaced"
         if core.outbox.remarks.watched:
             remark(core, "apply", index=meta.last_index, entries=meta.count)
+        # The commit delay learns from each answer how many requests were under way at once.
         answered = len(batch.pieces)
         held = self._proposed_requests + self.backlog.requests
         self._commit_delay.note_answer(answered, held, batch.proposed_at, self._meter.clock())
         self._proposed_requests -= answered
         if self.due_at != FOREVER and not self._commit_delay.writers:
-            self.due_at = now  # the backlog waits for a closed loop that this answer has disproved
+            # The backlog was waiting for further clients, but the commit delay expects none after this answer.
+            self.due_at = now
         self._reply(batch, applied.outcomes)
 
     def _reply(self, batch: _Proposed, outcomes: Outcomes) -> None:
-        """Count the writes of a batch as acknowledged, and send each complete request its outcomes."""
+        """Count the writes of an applied batch, and answer each request that it completes, and their retries."""
         core = self._core
         meter = self._meter
         parts = [piece.part for piece in batch.pieces]
@@ -286,7 +304,7 @@ class Writes:
         )
 
     def refuse_lost(self) -> None:
-        """Refuse the writes whose batches this node, no longer their leader, may never apply. That is indefinite.
+        """After the loss of the leadership, refuse our uncommitted writes with a status that leaves their outcome open.
 
         A committed batch of ours will still be applied and answered. One that is not committed may
         still be committed by another leader, or may be lost. Its index may even be committed
@@ -304,7 +322,10 @@ class Writes:
                 self._refuse_queued(piece.whole)
 
     def _refuse_queued(self, queued: Queued) -> None:
-        """Refuse an admitted write and its retries, once: its pieces may be in several batches."""
+        """Refuse an admitted write and the retries that wait for it.
+
+        A write that was cut into several batches comes here once for each, but is refused only the first time.
+        """
         if queued.is_refused:
             return
         queued.is_refused = True

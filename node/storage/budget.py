@@ -80,7 +80,11 @@ class DiskBudget:
 
     @property
     def takes_bytes(self) -> int:
-        """How many more bytes of a leader's entries this node may store now."""
+        """How many more bytes of a leader's entries this node may store now, beyond those already queued.
+
+        On a roomy disk, only the size of the log's queue limits this. On a tight disk, the node may use half of the
+        log's emergency space or a quarter of the spare space, whichever is more.
+        """
         log = self._log
         if self._room_bytes > ROOMY_BYTES and not log.disk_full:
             return QUEUED_BYTES_MAX - log.queued_bytes
@@ -94,17 +98,20 @@ class DiskBudget:
 
     @property
     def delete_bytes_max(self) -> int:
-        """The largest write of deletes that a leader accepts on a full disk: half of what a follower accepts."""
+        """The largest write of deletes that a leader accepts on a full disk: half of what a follower accepts.
+
+        It is 0 while the log waits for space. A quarter of the log's reserve stays free for terms and votes.
+        """
         if self._log.waits_for_space:
             return 0
         kept_for_elections = self._log.reserve_bytes // 4
         return max(0, self._emergency_bytes() - kept_for_elections) // 4
 
     def _emergency_bytes(self) -> int:
-        """Return what the log can still write on a full disk.
+        """Return how many bytes the log can still write when the disk is full.
 
-        That is the space that it has preallocated. A log without a reserve of its own may use a share
-        of the disk's reserve.
+        That is the space that the log has preallocated. A log without a reserve of its own may instead use a share
+        of the disk's reserve, unless it has already run out of space.
         """
         log = self._log
         if log.reserve_bytes or log.disk_full:

@@ -62,7 +62,7 @@ class _GroupSlots:
     """Segment number → number of batches, never 0."""
 
     def pin(self, slot: Slot, segment: int) -> None:
-        """Count a batch in a segment. A copied batch no longer counts in its old segment."""
+        """Record that a batch lies in `segment`, and so keeps it from reuse. A copied batch leaves its old segment."""
         if slot.segment is not None:
             self._unpin(slot.segment)
         slot.segment = segment
@@ -78,6 +78,7 @@ class _GroupSlots:
         return slot
 
     def _unpin(self, segment: int) -> None:
+        """Count one batch less in a segment, and forget the segment when no batch of this group is left in it."""
         self.segments[segment] -= 1
         if not self.segments[segment]:
             del self.segments[segment]
@@ -152,7 +153,7 @@ class BatchCache:
     # ---- eviction ------------------------------------------------------------------------
 
     def _evict(self) -> None:
-        """Evict the oldest durable batches while the cache is too large."""
+        """Evict the oldest batches while the cache is too large. Stop at a batch that is not durable yet."""
         while self._cached_bytes > CACHE_BYTES_MAX and self._cached[0].ref is not None:
             slot = self._cached.popleft()
             slot.batch = None
@@ -162,6 +163,8 @@ class BatchCache:
         """Evict a batch now, if it is large and durable.
 
         The next batch then reuses its memory, which is still in the processor's cache.
+
+        The batch's slot counts towards the size of the cache until its regular eviction.
         """
         slot = self._groups[group].by_base[base_index]
         if slot.size >= UNCACHED_BYTES_MIN and slot.ref is not None:

@@ -118,7 +118,10 @@ class LogGuard:
             self._note(end)
 
     def _note(self, end: int) -> None:
-        """Write a position to the note. Sync the note if it is the first position in its segment."""
+        """Write the durable end of the log into the note file. Sync the file once for each new segment.
+
+        The position in the file never decreases. Errors are ignored.
+        """
         if not offset_of_position(end):
             return  # the first segment is being created
         segment = number_of_position(end)
@@ -139,7 +142,10 @@ class LogGuard:
             return False
 
     def _renew(self, end: int) -> None:
-        """Create the note again, if the data directory still exists."""
+        """Create the note file again with the position `end`, after somebody has removed or replaced it.
+
+        Errors are ignored. If the cluster's whole data directory is gone, this fails and creates nothing.
+        """
         with self._writing, contextlib.suppress(OSError):
             self._noted = max(self._noted, end)
             self._path.parent.mkdir(exist_ok=True)
@@ -150,7 +156,9 @@ class LogGuard:
             self._descriptor = descriptor
 
     def check(self, log: Log, now_ns: int) -> bool:
-        """Check that the log and the note still exist, once in `INTERVAL_NS`. Return whether the check ran.
+        """Once in `INTERVAL_NS`, check that the log and the note still exist. Return whether the check ran.
+
+        If the note exists, bring it up to date. If it has been missing for `GONE_NS`, create it again.
 
         Raises LostLogError if the file that `log` is written to was removed. Main thread.
         """

@@ -38,12 +38,14 @@ def is_held(cluster_dir: Path) -> bool:
     """Tell whether a backup holds the files, so that a deletion must wait. Call it after choosing what to delete."""
     try:
         with forks.opened(cluster_dir) as descriptor:
+            # An exclusive lock fails while a backup has its shared one. Closing the descriptor releases ours.
             return not _try_lock(descriptor, fcntl.LOCK_EX)
     except OSError:
         return False
 
 
 def _try_lock(descriptor: int, mode: int) -> bool:
+    """Try to take a `flock` in the given mode without waiting. Return whether that succeeded."""
     try:
         fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -35,14 +35,18 @@ class SnapshotPace:
         self._recent_s = deque[float](maxlen=_RECENT_SYNCS)
 
     def synced(self, size: int, seconds: float, logged: int) -> None:
-        """Choose the size of the next piece, after a sync of `size` bytes that took `seconds`."""
+        """Choose the size of the next piece, after a sync of `size` bytes that took `seconds`.
+
+        `logged` is the total that the node's logs have written so far. The next piece is what the disk can sync in
+        a target time at its best speed so far, but large enough to keep up with the growth of the logs.
+        """
         log_growth = logged - self._logged
         self._logged = logged
         self._shortest_s = min(self._shortest_s, seconds)
         self._best_bytes_per_s = max(self._best_bytes_per_s, size / max(seconds, 1e-6))
         self._idle_s = 0 if log_growth else self._idle_s + seconds
         self._recent_s.append(seconds)
-        piece_s = max(
+        target_s = max(
             PIECE_S_MIN,
             _STRETCH * self._shortest_s,
             min(self._recent_s) / 2,  # the disk may have become slower since its best time
@@ -50,5 +54,5 @@ class SnapshotPace:
         )
         # Under any load, this snapshot must end before the next one is due.
         bytes_to_keep_up = log_growth // LOG_STATES
-        wanted = max(PIECE_BYTES_MIN, int(self._best_bytes_per_s * piece_s), bytes_to_keep_up)
+        wanted = max(PIECE_BYTES_MIN, int(self._best_bytes_per_s * target_s), bytes_to_keep_up)
         self.piece_bytes = min(wanted, PIECE_BYTES_MAX)

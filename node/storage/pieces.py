@@ -43,7 +43,10 @@ class PieceWindow:
         return self.got + sum(len(request.content) for request in self._requests.values())
 
     def requests(self, size: int) -> list[tuple[int, int]]:
-        """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
+        """Return offset and length of each new piece to request, and record these pieces as under way.
+
+        At most `PIECES_UNDER_WAY` are under way at once. `size` is the size of the file, or 0 while it is unknown.
+        """
         new = []
         while len(self._requests) < PIECES_UNDER_WAY:
             if not size and self._asked:
@@ -62,7 +65,10 @@ class PieceWindow:
         return self.got, PROBE_BYTES
 
     def take(self, offset: int, content: bytes) -> list[bytes]:
-        """Take an answer. Return the pieces that continue the file now."""
+        """Record the bytes that have arrived for `offset`, and return the pieces that can be written now, in order.
+
+        A piece that arrives after a gap is kept until the gap is filled.
+        """
         request = self._requests.get(offset)
         is_requested_piece = request is not None and request.length == len(content)
         if not is_requested_piece:

@@ -61,6 +61,7 @@ class SnapshotReserve:
         return Create(name), 0
 
     def _is_disk_full(self) -> bool:
+        """Tell whether the last snapshot ran out of space, or less than the size of the reserve is free."""
         return self._last_had_no_space or self._fs.space(self._directory).free < self._size
 
     def discard(self, name: str, borrowed: int) -> list[Operation]:
@@ -70,7 +71,11 @@ class SnapshotReserve:
         return [Truncate(name, borrowed), Rename(name, RESERVE_FILE)]
 
     def reclaim(self, name: str) -> None:
-        """Remove an unfinished snapshot of an earlier process. If it is larger than the reserve, reuse it as that."""
+        """Dispose of an unfinished snapshot that an earlier process has left.
+
+        That snapshot may have taken over the reserve. So if the file would make a larger reserve than the present
+        one, cut it to at most the reserve's full size and rename it. Otherwise delete it.
+        """
         path = f"{self._directory}/{name}"
         length = min(self._size, self._length(name))
         if length <= self._length():

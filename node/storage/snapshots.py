@@ -132,7 +132,10 @@ class OperationThread:
                 done(failure)
 
     def _write(self, write: Write) -> None:
-        """Perform a write in parts, with a sync whenever the unsynced bytes reach the piece size."""
+        """Perform a write in parts, and sync whenever the unsynced bytes reach the piece size of `SnapshotPace`.
+
+        Small syncs keep a snapshot from delaying the syncs of the log. While closing, the rest is written at once.
+        """
         if write.offset == 0:  # a new snapshot begins
             self._pace = SnapshotPace(self._logged())
             self._unsynced = 0
@@ -140,6 +143,7 @@ class OperationThread:
             room = self._pace.piece_bytes - self._unsynced
             if write.size <= room:
                 break
+            # Write what still fits into this piece, sync it, and continue with the rest.
             buffers = write.buffers
             content = memoryview(buffers[0] if len(buffers) == 1 else b"".join(buffers))
             if room:
@@ -223,7 +227,7 @@ class SnapshotWriter:
         self._end(_TRAILER.pack(_END, self._crc, self._chunks))
 
     def _end(self, *buffers: bytes) -> None:
-        """Queue the last bytes, and publish the file once they are written."""
+        """Queue the last bytes. Once they are written, `_publish` names the file and removes the older snapshots."""
         older = self._store.older(self._group, self._name)
         self._write([], *buffers, then=lambda: self._publish(older))
 
@@ -258,7 +262,11 @@ class SnapshotWriter:
     def _write(
         self, before: list[Operation], *buffers: bytes, then: Callable[[], None] | None = None
     ) -> None:
-        """Queue the operations `before`, and a write at the end of the file. `then` runs even after an error."""
+        """Queue the operations `before`, and then a write of `buffers` at the end of the temporary file.
+
+        A sync follows after every `SYNC_BYTES`. When the write has ended, the runner's thread records its error, if
+        any, and calls `then` in either case.
+        """
         size = sum(len(buffer) for buffer in buffers)
         operations = [*before, Write(self._temporary, self._offset, buffers, size)]
         self._offset += size
@@ -277,10 +285,11 @@ class SnapshotWriter:
         self._store.runner.run(operations, written)
 
     def _finished(self, error: Exception | None) -> None:
-        """Clean up, and report the outcome to the main thread. Runner's thread."""
+        """Remove the file after an error, refill the reserve, and report the outcome. Runs on the runner's thread."""
         if error is not None:
             self.drop()
         self._store.reserve.ended(error)
+        # If the file still has the reserve's bytes, `drop` has turned it into the reserve again.
         if not self._borrowed:
             self._store.refill_reserve()
         self.done = SnapshotDone(self._group, self._place, error)
@@ -297,7 +306,11 @@ class ReceivedSnapshot(SnapshotWriter):
         """Wait for the sender's header, which is in the first piece."""
 
     def write(self, chunk: bytes) -> None:
-        """Queue the next piece of the file. SnapshotError if the first one has no header of this snapshot."""
+        """Queue the next piece of the fetched file.
+
+        The first piece creates the file, and its header is rewritten to name this node as the owner. Raises
+        SnapshotError if that header is damaged or belongs to another snapshot.
+        """
         if self._offset:
             self._write([], chunk)
         else:
@@ -309,6 +322,7 @@ class ReceivedSnapshot(SnapshotWriter):
 
         The free space is checked first, because a failing allocation would take the last space from the logs.
         """
+        # The file already has the space that it has borrowed from the reserve, or has written.
         room = self._store.free_bytes() + max(self._borrowed, self._offset)
         if size > room:
             text = f"it needs {size:,} bytes, and the disk has {room:,} free"
@@ -397,7 +411,8 @@ class SnapshotStore:
             return None
 
     def verify(self, group: GroupId, index: Index, done: Done) -> None:
-        """See `Snapshots.verify`."""
+        """Check a snapshot's whole file on the runner's thread, and call `done` there with the error or None."""
+        # An empty list of operations only runs the callback, after all earlier operations.
         self.runner.run([], lambda _: done(self.fault_of(_file_name(group, index), group)))
 
     def newest(self, group: GroupId, released: Index) -> Loaded | None:
@@ -421,6 +436,7 @@ class SnapshotStore:
             )
         if self.on_read is None:
             return loaded
+        # Somebody watches the progress of loading, so wrap the chunks to report it.
         with closing(self._fs.open_read(loaded.path)) as file:
             return replace(loaded, chunks=_counted(loaded.chunks, file.size(), self.on_read))
 
@@ -488,6 +504,7 @@ class SnapshotStore:
         return [name for name in self._names() if _group_of(name) == group and name < than]
 
     def _names(self) -> list[str]:
+        """Return the file names of all complete snapshots, of all groups."""
         try:
             names = self._fs.listdir(self._directory)
         except FileNotFoundError:
@@ -593,6 +610,7 @@ def _file_name(group: int, index: int) -> str:
 
 
 def _group_of(name: str) -> int:
+    """Return the group number in the name of a snapshot's file."""
     match = _NAME.fullmatch(name)
     assert match is not None
     return int(match[1])

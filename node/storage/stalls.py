@@ -22,7 +22,10 @@ class StallMeter:
         """How long entries or a sync have waited for the disk, without any progress."""
 
     def update(self, now: int, emulated: WorkingDisk | None) -> None:
-        """Update `stalled_ns`. `emulated` is the emulated disk below the log, if there is one."""
+        """Update `stalled_ns`, the time for which the log has waited for the disk without any bytes being written.
+
+        `emulated` is the emulated disk below the log, if there is one.
+        """
         written_bytes = self._log.bytes_written
         has_written = written_bytes != self._written_bytes
         self._written_bytes = written_bytes

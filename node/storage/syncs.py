@@ -74,6 +74,7 @@ class ForcedSyncs:
 
     def sync(self, done: Callable[[], None]) -> None:
         """Make the completed writes durable, and then call `done`."""
+        # Every completed write is durable already.
         if self._unsynced_at is None or self._log.durable > self._unsynced_at:
             done()
             return
@@ -81,7 +82,10 @@ class ForcedSyncs:
             self._log.flush(Flush(done))
 
     def complete(self, number: int, writes: Sequence[GroupWrite], handle: AppendHandle) -> None:
-        """Take a write that the log has completed. Report it now, or after a sync."""
+        """Report a write that the log has completed, or hold it until a sync if it must be durable (`needs_sync`).
+
+        A write is also held while an earlier one is, so that writes are reported in order.
+        """
         must_sync = False
         for write in writes:
             if not handle.synced and not must_sync:
@@ -107,7 +111,10 @@ class ForcedSyncs:
 
 
 def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> bool:
-    """Tell whether a write must be synced. `last_term` is the term of its group's previous batch."""
+    """Tell whether a write must be synced even while syncs are off. The module's docstring gives the reasons.
+
+    `last_term` is the term of the group's previous batch. `always` has the groups whose writes are all synced.
+    """
     if write.hard_state is not None or write.group in always:
         return True
     if write.append and write.append[-1].meta.term != last_term:

@@ -185,7 +185,11 @@ class SnapshotTransfer:
     def _read_piece(
         self, message: SnapshotFetch, now: int, *, is_newest: bool
     ) -> tuple[int, bytes]:
-        """Return the size of the requested file and the piece; (0, b"") if it is not available."""
+        """Return the size of the requested snapshot file and the requested piece; (0, b"") if it is not available.
+
+        The file stays open for the peer's next request. A request for its start also begins a verification in the
+        background, at growing intervals. A file that cannot be opened, read or verified is added to `damaged`.
+        """
         group = message.group
         index = message.index
         peer = message.sender
@@ -240,7 +244,11 @@ class SnapshotTransfer:
     # ---- fetching ------------------------------------------------------------------------
 
     def take_offer(self, offer: SnapshotOffer, now: int) -> bool:
-        """Begin to fetch a snapshot, unless another one is on its way. Return False to decline the offer."""
+        """Handle a leader's offer of a snapshot. Return True if we fetch a snapshot of that group, or False to decline.
+
+        All offers are declined during the pause after a failure. A fetch in progress continues while its source is
+        alive or it has all its bytes. Otherwise it is dropped, and a fetch of the offered snapshot begins.
+        """
         fetch = self.fetch
         self._offered_at = now
         backoff = self._backoffs.get(offer.group, _NO_BACKOFF)
@@ -251,7 +259,7 @@ class SnapshotTransfer:
                 fetch.offered_at = now
             is_source_alive = now - max(fetch.heard_at, fetch.offered_at) < GIVE_UP_NS
             if fetch.finished or is_source_alive:
-                # Continue the current fetch. It answers an offer for its group, unless it is stuck.
+                # Continue the current fetch. Accept the offer if that fetch is for the same group, and not stuck.
                 if fetch.queued_bytes != fetch.sink.queued_bytes:  # the disk makes progress
                     fetch.queued_bytes = fetch.sink.queued_bytes
                     fetch.moved_at = now
@@ -272,7 +280,11 @@ class SnapshotTransfer:
         return True
 
     def take_part(self, part: SnapshotPart, now: int) -> None:
-        """Take a piece, and write those that continue the file."""
+        """Handle a piece of the snapshot that we fetch, and write the pieces that continue the file without a gap.
+
+        Old pieces and those of another fetch are ignored. The first piece tells the size of the file, which is then
+        allocated. After the last piece, the file is finished.
+        """
         fetch = self.fetch
         if fetch is None or fetch.finished or part.offset < fetch.got:
             return
@@ -313,11 +325,13 @@ class SnapshotTransfer:
         if fetch.sink.is_allocating or fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
             fetch.heard_at = now  # we wait for our own disk, so the source must not time out
             return []
+        # A piece is still crossing a slow link, which counts as progress.
         if self._is_crossing(fetch.source, (SnapshotPart, fetch.group)):
             fetch.heard_at = now
             fetch.moved_at = now
         wanted = fetch.window.requests(fetch.size)
         silence_ns = now - max(fetch.heard_at, fetch.repeated_at)
+        # Pieces may be lost. Ask for a few bytes only, in case the pieces are merely slow.
         if not wanted and silence_ns >= REPEAT_NS:
             wanted = [fetch.window.probe()]
             fetch.repeated_at = now
@@ -351,7 +365,10 @@ class SnapshotTransfer:
         return self.snapshots.newest(done.group, done.place.index)
 
     def problem(self, now: int) -> str:
-        """Say what keeps a snapshot that is still offered from arriving; empty if nothing does."""
+        """Return a message for the user on why an offered snapshot is not arriving or cannot be stored.
+
+        It is empty if there is no such problem, or if no snapshot was offered recently.
+        """
         fetch = self.fetch
         if now - self._offered_at >= GIVE_UP_NS:
             return ""
@@ -364,11 +381,16 @@ class SnapshotTransfer:
         return self.refusal
 
     def _finish(self, fetch: Fetch) -> None:
+        """Stop asking for pieces, and let the sink check the file and report its outcome."""
         fetch.finished = True
         fetch.sink.finish()
 
     def _failed(self, done: SnapshotDone, now: int) -> None:
-        """End a failed fetch, and back off exponentially before the next one."""
+        """End a failed fetch, record the reason, and pause before the next attempt.
+
+        The pause of this group doubles with each failure in a row. Other groups pause too, in proportion to the
+        time for which the failed attempt has used the network.
+        """
         fetch = self.fetch
         assert fetch is not None
         # An attempt that failed at its first piece has cost nothing, so other groups need not wait.

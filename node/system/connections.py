@@ -115,7 +115,11 @@ def _listeners_from_linux(pid: int) -> list[tuple[str, int]]:
 
 
 def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
-    """Return the sockets of some processes. Only Linux tells of Unix sockets. Raises OSError."""
+    """Return which of the processes `pids` owns which socket of a transport. Raises OSError.
+
+    On Linux, the result also lists the sockets of all other processes, with pid 0 (`has_others`). Elsewhere psutil
+    finds only the sockets of `pids`, and no Unix sockets.
+    """
     try:
         return SocketOwners(_from_linux(pids, transport), has_others=True)
     except OSError:
@@ -189,6 +193,7 @@ def _from_linux(pids: Collection[int], transport: Transport) -> dict[OpenSocket,
     sockets = _unix() if transport == "Unix" else _internet(transport)
     for inode, local, remote in sockets:
         key = OpenSocket(transport, local, remote)
+        # Several sockets can have the same ports. Do not overwrite one whose owner is known.
         if inode and not found.get(key):
             found[key] = owners.get(inode, 0)
     return found
@@ -215,7 +220,10 @@ def _internet(transport: Transport) -> Iterator[tuple[int, int, int]]:
 
 
 def _rows(protocol: int, states: int) -> Iterator[tuple[int, bytes]]:
-    """Yield each `inet_diag_msg` with its family. Java uses IPv6 sockets for IPv4 too."""
+    """Yield the address family and the `inet_diag_msg` of each socket of a protocol whose state is in the mask.
+
+    This asks for both IPv4 and IPv6, because Java uses IPv6 sockets for IPv4 too.
+    """
     for family in (socket.AF_INET, socket.AF_INET6):
         for row in _dump(struct.pack("=BBxxI48x", family, protocol, states)):
             yield family, row
@@ -251,7 +259,10 @@ def open_kernel() -> socket.socket:
 
 
 def ask_kernel(kernel: socket.socket, request: bytes, *, is_exact: bool = False) -> Iterator[bytes]:
-    """Yield a row for each socket that matches a request; if `is_exact`, for the one that it names. Raises OSError."""
+    """Send a `sock_diag` request to the kernel, and yield the row that describes each matching socket.
+
+    With `is_exact`, the request names a single socket, and the answer has only its row. Raises OSError.
+    """
     flags = _ONE if is_exact else _DUMP
     kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, flags, 0, 0) + request)
     while True:

@@ -17,15 +17,18 @@ _PER_ENGINE: Final = 8
 
 
 def of_node(nodes: int, engine: str = "memory", groups: int = 0) -> int:
-    """Return the descriptors of a node or a supervisor for its own sockets and files, at most."""
+    """Return the most descriptors that a node or a supervisor needs for itself, in a cluster of `nodes` nodes."""
     engine_files = 0 if engine == "memory" else _PER_ENGINE * groups
     return _BASE + _PER_NODE * nodes + engine_files
 
 
 def shortage(sockets: int) -> str:
-    """Say why this process cannot open a ZeroMQ context with so many connections; empty if it can."""
+    """Return an error message if too few descriptors are free for a ZeroMQ context with `sockets` connections.
+
+    Return "" if enough are free, or if the limit is so high that they are not counted.
+    """
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    # Outside Linux, each of libzmq's wake-ups takes two. The rest is a margin for other threads.
+    # Outside Linux, libzmq wakes its threads with pairs of descriptors. The last 4 are a margin for other threads.
     needed = (8 + 4 * sockets) * (1 if sys.platform == "linux" else 2) + 4
     if not 0 <= limit <= DESCRIPTORS_MAX:  # counting is slow without /dev/fd
         return ""

@@ -30,7 +30,7 @@ class Family:
         self._has_watchdog = not kernel_ends_orphans()
 
     def members(self) -> set[int]:
-        """Return the living descendants.
+        """Scan the machine's processes, and return the pids of the root's living descendants.
 
         Only new processes are examined, but each of them twice: its parent may have ended during the first scan.
         """
@@ -47,16 +47,17 @@ class Family:
         return {pid for pid in members if not (self._has_watchdog and _is_watchdog(pid))}
 
     def attached(self) -> set[int]:
-        """Return the living descendants as `members` does, but without listing all processes if possible.
+        """Return the living descendants as `members` does, but from the kernel's lists of children, which is faster.
 
-        The root must be alive and adopt orphans. A new process can be missed while it changes its parent;
-        the next call finds it.
+        If those lists are unavailable or empty, this falls back to `members`. The root must be alive and adopt
+        orphans. A new process can be missed while it changes its parent; the next call finds it.
         """
         found = set[int]() if self._has_watchdog else _descendants(self._root)
         if not found:
             return self.members()
         known = self._members | found
         missed = known - found - {self._root}
+        # Keep a former member that the kernel's lists did not show, if it is still related to the family.
         for pid in filter(psutil.pid_exists, missed):
             # While the root was frozen, a stranger may have got the pid of a member that had ended.
             origin = _parent_and_session(pid) - {pid}
@@ -66,7 +67,7 @@ class Family:
         return found
 
     def groups(self) -> set[int]:
-        """Return the process groups of the descendants, without the root's own. For the root itself."""
+        """Return the process groups of the descendants, except the root's own. Only the root may call this."""
         return _groups(self.attached()) - {os.getpgrp()}
 
     def signal(self, number: signal.Signals) -> None:
@@ -81,7 +82,7 @@ class Family:
         self.signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """Kill the descendants, also those that they start meanwhile. For the root, before it ends.
+        """Kill the descendants, including those that they start meanwhile. The root calls this before it ends.
 
         Afterwards nobody could find a daemon that has just left the session.
         """
@@ -148,6 +149,7 @@ def _parent_and_session(pid: int) -> set[int]:
 
 
 def _is_watchdog(pid: int) -> bool:
+    """Tell whether a process is the shell that kills our children when we end (`node.system.orphans`)."""
     try:
         return WATCHDOG_NAME in psutil.Process(pid).cmdline()
     except psutil.Error:  # it has ended

@@ -45,7 +45,7 @@ def open_withheld(path: os.PathLike[str], flags: int = os.O_RDONLY) -> int:
 
 @contextlib.contextmanager
 def opened(path: os.PathLike[str]) -> Iterator[int]:
-    """Keep `open_withheld` open for a block."""
+    """Open a file or directory for the duration of a block, with a descriptor that forked children do not inherit."""
     descriptor = open_withheld(path)
     try:
         yield descriptor
@@ -65,6 +65,7 @@ class _ParentsBlock[T](contextlib.AbstractContextManager[T]):
         return self._block.__enter__()
 
     def __exit__(self, *error: Any) -> bool | None:
+        """Run the wrapped clean-up in the process that created the block. In a forked child, skip it."""
         __tracebackhide__ = True
         if os.getpid() == self._pid:
             return self._block.__exit__(*error)
@@ -89,6 +90,7 @@ def ended_by_parent[**P, T](
 
 def _drop_in_child() -> None:
     """In a forked child, replace every withheld descriptor by /dev/null."""
+    # The parent took this lock just before the fork, and the child has inherited it.
     POSTPONED.release()
     if _withheld:
         spare = _withheld.pop()

@@ -2,6 +2,8 @@
 
 Each command gets a process group of its own, which is guarded before the command exists. With our group, a script's
 `kill 0` would look like a request to stop.
+
+To *guard* a process group means to arrange that it is killed when this process ends (`node.system.orphans`).
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ class Descendants:
     def start(
         self, command: Sequence[str], start: Start = subprocess.Popen, **options: Any
     ) -> subprocess.Popen[bytes]:
-        """Start a command. `reap` sets its `returncode`. Raises OSError."""
+        """Start a command in a new, guarded process group. `reap` sets its `returncode` later. Raises OSError."""
         with self._lock, _new_group() as group:
             self._guard.guard({group, *self._family.groups()})
             child = start(command, process_group=group, **options)
@@ -72,11 +74,12 @@ class Descendants:
         return child
 
     def reap(self) -> None:
-        """Reap the processes that have ended."""
+        """Reap the children that have ended, including adopted orphans, and set the `returncode` of our commands."""
         with self._lock:
             self._children = {
                 pid: child for pid, child in self._children.items() if child.poll() is None
             }
+            # Reaping any child could take the exit code for which another thread waits. Skip it while one does.
             if self.waiting.acquire(blocking=False):
                 for pid, code in reap_children().items():
                     if pid in self._children:
@@ -84,7 +87,7 @@ class Descendants:
                 self.waiting.release()
 
     def guard(self) -> bool:
-        """Guard new process groups. Tell whether any group is left."""
+        """Find the descendants' process groups, and guard them all. Return whether there is any such group."""
         with self._lock:
             groups = self._family.groups()
             self._guard.guard(groups)

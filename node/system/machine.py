@@ -69,7 +69,10 @@ def descriptors_in_use(limit: int) -> int:
 
 
 def run_only_when_idle() -> None:
-    """Give this process the lowest priority. On Linux, a high `nice` alone still delayed the nodes."""
+    """Give this process the lowest priority, so that it does not delay the nodes.
+
+    On Linux a high `nice` value is not enough for that, so each thread gets `SCHED_IDLE`.
+    """
     if sys.platform == "linux" and hasattr(os, "SCHED_IDLE"):
         import psutil
 
@@ -139,7 +142,13 @@ def thread_name(pid: int, thread: int) -> str | None:
 
 @contextlib.contextmanager
 def as_batch_work() -> Iterator[None]:
-    """Give the threads that start in this block Linux's `SCHED_BATCH`, if the system allows it and the user chose no policy."""
+    """Give the threads that start in this block Linux's `SCHED_BATCH`, unless the user has chosen a policy.
+
+    If the system does not allow that, nothing changes.
+
+    Such a thread does not preempt the running one when it wakes up. New threads inherit the policy, so the calling
+    thread has it during the block.
+    """
     is_changed = False
     if sys.platform == "linux" and hasattr(os, "sched_getscheduler"):
         with contextlib.suppress(OSError):

@@ -95,9 +95,10 @@ class Watchdog:
         self._pids: Set[int] = frozenset()
 
     def guard(self, pids: Set[int]) -> None:
-        """Set the pids to kill when this process ends. A number below zero is a process group. Raises OSError.
+        """Set the pids to kill when this process ends. A negative number is a process group. Raises OSError.
 
-        Call it after each SIGCHLD: a reaped pid must leave the list, and a shell that was killed is replaced.
+        This starts the watchdog shell if none is running, and sends it the list. Call it after each SIGCHLD, so
+        that a reaped pid leaves the list, and a shell that was killed is replaced.
         """
         if self._shell is not None and self._shell.poll() is not None:
             self.close()
@@ -145,6 +146,7 @@ class GroupGuard:
         if self._watchdog is not None:
             self._watchdog.guard({-target for target in targets})  # there, a group is below zero
             return
+        # On Linux, each target has a pair of sockets whose closing kills it (`kill_at_exit`).
         for target in self._pairs.keys() - targets:
             for end in self._pairs.pop(target):
                 forks.close(end)
@@ -155,6 +157,7 @@ class GroupGuard:
         """Kill the listed groups now."""
         if self._watchdog is not None:
             self._watchdog.close()
+        # On Linux, removing a target from the list kills it.
         self.guard(frozenset())
 
 

@@ -54,10 +54,10 @@ class Process:
         return is_zombie or not process.is_running()
 
     def wait(self, timeout_s: float = math.inf) -> bool:
-        """Wait for its end; False after the timeout. This may reap a child of ours, and drop its exit code.
+        """Wait until the process has ended, and return True; return False after the timeout.
 
-        psutil sleeps in the kernel where it can. But it would also wait for another parent to reap the
-        process, so the wait has steps.
+        This may reap a child of ours, and drop its exit code. psutil's own wait would continue until the parent has
+        reaped the process. So this waits in growing steps, and checks for a zombie between them.
         """
         began = monotonic()
         while not self.has_ended():

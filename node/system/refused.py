@@ -48,7 +48,7 @@ class RefusedConnections:
         self._kernel.close()
 
     def ports(self, seconds: float) -> Iterator[int]:
-        """For some time, yield the port of each refused connection when its caller closes the socket."""
+        """For `seconds`, yield the destination port of each refused connection, when its caller closes the socket."""
         deadline = monotonic() + seconds
         while (left_s := deadline - monotonic()) > 0:
             self._kernel.settimeout(left_s)

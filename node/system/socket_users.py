@@ -50,7 +50,10 @@ class SocketUsers:
             self._kernel = kernel
 
     def user_of(self, caller: Address, own: Address) -> User:
-        """Return the user whose socket is connected from `caller` to `own`. Both are IPv4 addresses."""
+        """Return the user id that owns the socket connected from `caller` to `own`. Both are IPv4 addresses.
+
+        Return "closed" if that socket is gone, and "unknown" if its user cannot be determined.
+        """
         try:
             if self._kernel is None:
                 return self._search_processes(caller, own)
@@ -80,6 +83,8 @@ class SocketUsers:
             return "closed"
         if not inode and user in (0, self._unmapped):  # what remains of any user's socket
             return "closed"
+        # All users outside our user namespace appear under this id. Trust it only for a process that we may
+        # examine.
         if user == self._unmapped and not _is_in_own_process(inode):
             return "unknown"
         return int(user)
@@ -113,7 +118,7 @@ def _is_same(listed: tuple[str, int] | tuple[()], address: Address) -> bool:
 
 
 def _id_of_unmapped_users() -> int | None:
-    """Return the one id under which a user namespace shows all users that it does not map, if there are any."""
+    """Return the user id that our user namespace shows for all users that it does not map; None if it maps all."""
     with contextlib.suppress(OSError):  # this system has no namespaces
         # Each line has a first id inside, a first id outside, and a count.
         counts = Path("/proc/self/uid_map").read_text().split()[2::3]
@@ -123,6 +128,9 @@ def _id_of_unmapped_users() -> int | None:
 
 
 def _is_in_own_process(inode: int) -> bool:
-    """Tell whether a process that we may examine has a socket. Those of unmapped users are closed to us."""
+    """Tell whether the socket with this inode is open in a process that we may examine.
+
+    We may not examine the processes of users that our user namespace does not map.
+    """
     pids = sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True)
     return any(inode in inodes_of(pid) for pid in pids)

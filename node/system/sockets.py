@@ -47,7 +47,10 @@ def temporary_endpoint(prefix: str) -> Iterator[str]:
 
 
 def open_before_accept_s(connection: socket.socket) -> float:
-    """Return how long the caller has kept a connection open that was just accepted. Only Linux tells; else 0."""
+    """Return for how many seconds the caller had a connection open before we accepted it just now.
+
+    If the caller has already closed it, the time ends there. Only Linux provides this; elsewhere return 0.
+    """
     import socket
     import struct
 
@@ -66,7 +69,7 @@ def open_before_accept_s(connection: socket.socket) -> float:
 
 
 def peer_has_closed(connection: socket.socket) -> bool:
-    """Tell whether the other side has closed a TCP connection.
+    """Tell whether the other side has closed a TCP connection, without consuming any of its bytes.
 
     Linux and macOS tell at once. POSIX tells only after the last bytes were read.
     """

@@ -109,7 +109,7 @@ class Wake:
             return  # a full pipe is readable already
 
     def drain(self) -> None:
-        """Forget all calls so far. Never blocks."""
+        """Empty the pipe, so that `fd` is not readable until the next wake-up. Never blocks."""
         try:
             while len(os.read(self.fd, _DRAIN_BYTES)) == _DRAIN_BYTES:
                 continue

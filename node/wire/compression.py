@@ -48,9 +48,10 @@ class BatchCompression:
         """Time spent on decompressing, before batches are applied."""
 
     def shrink(self, body: Buffer) -> tuple[int, Buffer]:
-        """Return the flags and the stored body of a new batch.
+        """Compress the body of a new batch, and return the flags for its header and the bytes to store.
 
-        Only large bodies that shrink are compressed.
+        The flags name the codec. They are 0, and the body is unchanged, if compression is off, if the body is too
+        small or too large, or if it does not shrink enough.
         """
         if self.codec is Codec.NONE:
             return 0, body
