@@ -143,7 +143,7 @@ class CwalWriter:
 
     def sync(self) -> None:
         """Make every entry so far durable, in all copies."""
-        self._on_every_copy(lambda file: file.datasync())
+        self._on_every_copy(lambda file: file.datasync(), may_retry=False)
         self._since_sync = 0
         self.syncs += 1
 
@@ -183,7 +183,7 @@ class CwalWriter:
         pieces = [piece for data in part for piece in encode_entry(data)]
         offset = self.offset
         size = sum(map(len, pieces))
-        self._on_every_copy(lambda file: file.pwritev(pieces, offset))
+        self._on_every_copy(lambda file: file.pwritev(pieces, offset), may_retry=True)
         self.offset += size
         self.bytes_written += size
         self.entries += len(part)
@@ -194,10 +194,12 @@ class CwalWriter:
         if self._since_sync == self._options.sync_every:
             self.sync()
 
-    def _on_every_copy(self, action: Callable[[File], None]) -> None:
+    def _on_every_copy(self, action: Callable[[File], None], *, may_retry: bool) -> None:
         """Apply a write or a sync to every copy that still works. A copy that fails is closed.
 
-        A full disk raises DiskFullError and keeps all copies. Raises PoisonedLogError when no copy is left.
+        With `may_retry`, a full disk raises DiskFullError and keeps all copies. A sync must not be retried: the
+        kernel may have dropped its pages, and a second sync would report success without them.
+        Raises PoisonedLogError when no copy is left.
         """
         if not self._files:
             raise PoisonedLogError(f"all copies have failed: {self._reasons()}")
@@ -205,7 +207,7 @@ class CwalWriter:
             try:
                 action(file)
             except OSError as error:
-                if is_no_space(error):
+                if may_retry and is_no_space(error):
                     raise DiskFullError(f"{path}: {error.strerror}; nothing was appended") from None
                 self.lost.append(LostCopy(path, error.strerror or type(error).__name__))
                 self._files.pop(path).close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import random
 import threading
 from collections.abc import Callable, Sequence
@@ -17,6 +18,7 @@ from wal import ClosedLogError, DiskFullError, OsFilesystem, PoisonedLogError
 from wal.cwal.format import CHUNK_BYTES, CwalError, CwalStop, read_entries
 from wal.cwal.reader import MappedReader, MirrorReader, read_file
 from wal.cwal.writer import AsyncCwalWriter, CwalOptions, CwalWriter
+from wal.errors import WalError
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
 
@@ -511,3 +513,18 @@ def test_without_syncs_that_hold_entries_are_lost_and_the_check_sees_it() -> Non
         except FileNotFoundError:
             lost += 1
     assert lost > 30
+
+
+def test_a_sync_that_fails_for_lack_of_space_is_not_tried_again(fs):
+    def no_space(operation, _path):
+        if operation == "datasync":
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    writer = CwalWriter(fs, [PATH], CwalOptions(sync_every=0))
+    writer.append(b"entry")
+    fs.before = no_space
+    with pytest.raises(WalError):
+        writer.sync()
+    fs.before = lambda *_: None
+    with pytest.raises(PoisonedLogError):
+        writer.sync()
