@@ -248,9 +248,9 @@ class JobBuilder:
         if handle.again:
             assert not new_entries, "only a live batch is copied"
             self.bytes_copied += frame_size(body_bytes)
-            self._chain.may_retire = True
+            self._chain.needs_space_check = True
         elif kind in _FREEING:
-            self._chain.may_retire = True
+            self._chain.needs_space_check = True
         elif kind == _HARD_STATE:
             self._must_sync = True
         return new_entries

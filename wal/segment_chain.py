@@ -64,7 +64,7 @@ class SegmentChain:
         """For each older segment, the bytes that can be overwritten in place when it is a spare file."""
         self.sync = Sync(segment_name(head.number))
         """The operation that syncs the current segment. All jobs of the segment share it."""
-        self.may_retire = True
+        self.needs_space_check = True
         """Whether the committer should call `next_retirement`. Set it when a segment may have become unneeded."""
         self.was_buffered = False
         """Whether the log has ever had a buffered policy. Only then can it be idle with unsynced frames."""
@@ -94,7 +94,7 @@ class SegmentChain:
         operations.append(Create(name) if spare is None else Rename(spare.name, name))
         operations.append(SyncDir())
         self.sync = Sync(name)
-        self.may_retire = True
+        self.needs_space_check = True
         is_recycled = spare is not None and spare.recycled
         if is_recycled:
             self.recycled += 1
@@ -136,11 +136,11 @@ class SegmentChain:
         if excess is not None:
             return Retirement([excess], head.durable)
         if head.oldest >= head.number:  # the current segment is never retired
-            self.may_retire = False
+            self.needs_space_check = False
             return None
         for log in self._groups.values():
             if head.oldest in log.segments:
-                self.may_retire = False
+                self.needs_space_check = False
                 return None
         if head.durable != head.position:
             # The record that frees the segment may be unsynced. If a power cut took that record after

@@ -56,7 +56,7 @@ def reuse_before_the_release() -> AbstractContextManager[object]:
         for batch in list(log.batches) if log is not None else ():
             if log is not None and batch.last_index <= index:
                 log._leave(log.by_base.pop(batch.base_index))
-                committer.chain.may_retire = True
+                committer.chain.needs_space_check = True
 
     return _ahead_of_the_disk(int(Kind.RELEASE), free)
 
@@ -68,7 +68,7 @@ def copy_counts_when_queued() -> AbstractContextManager[object]:
         log = committer.groups.get(group)
         if log is not None and index in log.by_base:
             log._move(log.by_base[index]._replace(position=committer.head.position))
-            committer.chain.may_retire = True
+            committer.chain.needs_space_check = True
 
     return _ahead_of_the_disk(int(Kind.BATCH), free)
 

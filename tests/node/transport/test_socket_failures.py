@@ -21,7 +21,7 @@ from node.dlog import messages
 from node.dlog.refusals import Problem
 from node.hardware.notation import read_hardware
 from node.hardware.wires import CONNECTION_BYTES_MAX, with_headers
-from node.limits import CLIENT_HIGH_WATER_MARK, MIB, UNSENT_REPLIES_BYTES_BUSY
+from node.limits import CLIENT_HIGH_WATER_MARK, HANDED_BYTES_SHARED, MIB, UNSENT_REPLIES_BYTES_BUSY
 from node.raft.types import FOREVER, NEVER
 from node.transport.admin import HIGH_WATER_MARK, AdminChannel, AdminPool, encode_request
 from node.transport.client_socket import ClientSocket
@@ -192,7 +192,7 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
             answered, reply = messages.decode(*parts)
             busy += getattr(reply, "problem", None) is Problem.BUSY
         assert answered == number
-    assert 0 < busy < 500 - CLIENT_HIGH_WATER_MARK
+    assert 0 < busy < 500 - HANDED_BYTES_SHARED // len(LARGE)
 
 
 def test_only_a_client_with_waiting_replies_is_refused_new_requests(place, monkeypatch):
