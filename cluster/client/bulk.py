@@ -9,6 +9,9 @@ most of the time of a single get goes into objects for its call, its future and 
 
 A `BulkPart` is the part of a bulk that is sent together. It waits in the queue of a pipeline like a
 `Pending`. It is split if a request is full, or if only some of its entries must be sent again.
+
+A *place* is the index of an operation in its bulk. A *stamp* is what lets the nodes recognize a repeated write: the
+session, the sequence number, and `acked_below`, below which the client needs no more answers.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ _PUT: Final = int(Opcode.PUT)
 
 
 def _pick[T](items: Sequence[T], places: Sequence[int]) -> Sequence[T]:
-    """Return the items at `places`. A range, which is the usual case, takes only a slice."""
+    """Return the items at the indexes `places`. They are usually a `range`, for which a cheap slice is enough."""
     if isinstance(places, range):
         return items[places.start : places.stop]
     return [items[place] for place in places]
@@ -112,7 +115,8 @@ class PutList(Writes):
 
     def __init__(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
         pairs = list(pairs)
-        if set(map(len, pairs)) - {2}:
+        wrong_lengths = set(map(len, pairs)) - {2}
+        if wrong_lengths:
             raise TypeError("put_many takes pairs: (key, value)")
         self._keys = list(map(itemgetter(0), pairs))
         self._values = list(map(itemgetter(1), pairs))
@@ -127,10 +131,14 @@ class PutList(Writes):
         return (self._keys[place],)
 
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
-        """Yield the header and the body of each entry at `places`. `stamp` is (session, first seq, acked_below)."""
+        """Encode the puts at `places` as log entries, and yield the header, the key and the value of each.
+
+        `stamp` is (session, first seq, acked_below). The puts get consecutive sequence numbers.
+        """
         session, first_seq, acked_below = stamp
         keys = _pick(self._keys, places)
         values = _pick(self._values, places)
+        # The zeros are the flags and the length of the expected value, which a put does not use.
         headers = [
             pack_header(_PUT, 0, key_len, 0, session, seq, acked_below)
             for key_len, seq in zip(map(len, keys), count(first_seq), strict=False)
@@ -166,7 +174,7 @@ class GetResults(Collection[GetResult]):
     __slots__ = ("_fields",)
 
     def __init__(self, fields: Sequence[list[object]]) -> None:
-        """Take checked results of a READ reply. Raises ValueError if one does not answer a get."""
+        """Keep the raw results of a READ reply. Raises ValueError if one of them is not the answer to a get."""
         if set(map(len, fields)) - {2}:  # the answer to a get has two fields
             raise ValueError("the answer is for a different kind of query")
         self._fields: Sequence[Any] = fields
@@ -196,6 +204,7 @@ class BulkResult[R](Sequence[R]):
         chunks: Sequence[tuple[Sequence[int], Collection[R]]],
         errors: Mapping[int, ClientError],
     ) -> None:
+        """Each of `chunks` has the positions of some successful operations, and their results in the same order."""
         self._length = length
         self._chunks = chunks
         self._found: dict[int, R] | None = None
@@ -217,6 +226,7 @@ class BulkResult[R](Sequence[R]):
     def __getitem__(self, place: slice) -> list[R]: ...
 
     def __getitem__(self, place: int | slice) -> R | list[R]:
+        """Return the result of one operation or of a slice. Raises the error of an operation that has failed."""
         if isinstance(place, slice):
             return [self[position] for position in range(*place.indices(self._length))]
         position = place + self._length if place < 0 else place
@@ -301,11 +311,14 @@ class BulkPart:
         return self.bulk.listed.queries(self.places)
 
     def fitting(self, operations: int, room: int) -> int:
-        """Return how many of the first operations fit into a request with room for `operations` and `room` bytes."""
+        """Return how many of this part's operations, counted from the first, fit into a request.
+
+        The request can take `operations` more operations and `room` more bytes.
+        """
         if self.count <= operations and self.size <= room:
             return self.count
-        sums = accumulate(self.sizes[:operations])
-        return sum(1 for total in sums if total <= room)
+        running_sizes = accumulate(self.sizes[:operations])
+        return sum(1 for total in running_sizes if total <= room)
 
     def cut(self, count: int) -> tuple[BulkPart, BulkPart]:
         """Split after `count` operations."""

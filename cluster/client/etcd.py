@@ -40,7 +40,11 @@ _BALLAST_KEYS: Final = 2 * _OPERATIONS_MAX
 
 
 class Connections:
-    """Keeps connections between requests. Under a fault, each new one makes a proxy list the machine's sockets."""
+    """A pool of HTTP connections. Each is reused for up to `kept_s` seconds.
+
+    Reuse matters while a fault is injected: each new connection then makes the fault's proxy list the machine's
+    sockets.
+    """
 
     def __init__(self, kept_s: float = math.inf) -> None:
         self._kept_s = kept_s
@@ -48,7 +52,10 @@ class Connections:
         """By address, with the time until which each may be used."""
 
     def post(self, address: str, path: str, body: object, timeout_s: float) -> dict[str, Any]:
-        """Send a request to HOST:PORT, from any thread. Raises OSError if nothing was sent, or `IndefiniteError`."""
+        """POST `body` as JSON to `address` (HOST:PORT), and return the decoded answer. Any thread may call this.
+
+        Raises OSError if connecting failed, so that nothing was sent. Any later failure raises `IndefiniteError`.
+        """
         until_s, link = self._take(address, timeout_s)
         try:
             link.request("POST", path, json.dumps(body).encode())
@@ -57,6 +64,7 @@ class Connections:
         except (OSError, ValueError, http.client.HTTPException) as error:
             link.close()
             raise IndefiniteError(str(error)) from None
+        # Return the connection to the pool if it worked, is still open, and is not too old.
         if response.status == 200 and link.sock and clock.monotonic() < until_s:
             self._idle[address].append((until_s, link))
         else:
@@ -99,7 +107,11 @@ class _Expense:
 
 @dataclass(slots=True)
 class Gateway:
-    """A `Store` of the members at `ports`. It never repeats a write, because they have no sessions."""
+    """A key-value client of the etcd members that listen on `ports`.
+
+    It never repeats a write, because etcd has no sessions that would recognize the duplicate. `_target` is the index
+    of the member to ask next.
+    """
 
     ports: Sequence[int]
     _target: int = 0
@@ -124,7 +136,11 @@ class Gateway:
         return self.send(path, encoded(**fields))
 
     def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        """Send a request whose fields are encoded already. Raises `ClientError`."""
+        """Send a request with already encoded fields to one member, and return the answer.
+
+        After a failure, the next request goes to the next member. Raises `DefiniteError` if the request was not
+        sent, and otherwise `IndefiniteError`.
+        """
         target = self._target
         if self.takes_turns:
             self._target = (target + 1) % len(self.ports)
@@ -146,7 +162,10 @@ class Gateway:
         return True
 
     def put(self, key: bytes, value: bytes) -> Outcome:
-        """Set a key."""
+        """Set a key.
+
+        If an expensive write is due (see `expensive_percent`), send it in a deliberately slow transaction.
+        """
         with self._padding() as padding:
             if padding:
                 return self._commit(padding, [{"request_put": encoded(key=key, value=value)}])
@@ -166,7 +185,10 @@ class Gateway:
         return RangeResult((int(answer["header"]["revision"]),), items, more=False)
 
     def batch(self, operations: Sequence[Operation]) -> Outcome:
-        """Compare and set several keys in one transaction."""
+        """Apply compare-and-set operations atomically, as one etcd transaction.
+
+        Raises `DefiniteError` for other kinds.
+        """
         compares = []
         puts = []
         for operation in operations:
@@ -181,16 +203,21 @@ class Gateway:
         return self.transact(compares, puts)
 
     def transact(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
-        """Send a transaction whose parts are encoded already."""
+        """Send a transaction whose parts are encoded already.
+
+        If an expensive write is due, add slow comparisons to it.
+        """
         with self._padding() as padding:
             # The real comparisons replace some of the padding, to stay within etcd's limit.
             return self._commit([*padding[len(compares) :], *compares], steps)
 
     @contextlib.contextmanager
     def _padding(self) -> Iterator[list[object]]:
-        """Yield the comparisons that make a write expensive; none if it is an ordinary one.
+        """Yield the slow comparisons that make the next write expensive for etcd, or [] for an ordinary write.
 
-        etcd also applies a write whose client has given up. Without the pauses, its backlog would grow without end.
+        After an expensive write, the writes stay ordinary until it has taken only `expensive_percent` of the time.
+        etcd applies a write even if its client has given up, so without this pause its backlog would grow without
+        end.
         """
         began_s = clock.monotonic()
         percent = self.expensive_percent
@@ -206,7 +233,10 @@ class Gateway:
             shared.lock.release()
 
     def _slow_comparisons(self) -> list[object]:
-        """Return true comparisons that each read all ballast keys. Write those keys on first use."""
+        """Return comparisons that are always true but slow to evaluate, because each reads all *ballast* keys.
+
+        The ballast keys are filler that exists only for this purpose. The first call writes them.
+        """
         if not self._expense.has_ballast:
             puts = [
                 {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)

@@ -49,14 +49,17 @@ class ClientFuture[T](Call):
         return self._completion is not None
 
     def result(self, timeout: float | None = None) -> T:
-        """Wait for the result, or raise the operation's error. A TimeoutError ends only the wait."""
+        """Wait for the result, or raise the operation's error.
+
+        After `timeout` seconds this raises TimeoutError, but the operation continues.
+        """
         completion = self._completion or self._wait(timeout)
         if completion.error is not None:
             raise completion.error
         return completion.result  # type: ignore[return-value]  # `cast` would be a call for every put
 
     def exception(self, timeout: float | None = None) -> ClientError | None:
-        """Wait for the end, and return the operation's error, if any."""
+        """Wait until the operation has ended. Return its error, or None if it has succeeded."""
         return self._wait(timeout).error
 
     def add_done_callback(self, callback: Callable[[ClientFuture[T]], object]) -> None:
@@ -118,6 +121,7 @@ class ClientFuture[T](Call):
                 )
             if timeout is not None:
                 check_seconds("timeout", timeout)
+            # The lock serves as a cheap event: the second `acquire` blocks until the callback releases it.
             ended = threading.Lock()
             ended.acquire()
             self.add_done_callback(lambda _: ended.release())

@@ -43,8 +43,8 @@ class Gather:
     def _merge(self) -> RangeResult:
         """Merge the items of all groups in key order, up to the query's limit.
 
-        A group with `more` has unsent items after its last key. The result ends at the lowest such key, because
-        it would have gaps beyond.
+        A group whose answer has `more` set has further items after the last key that it sent. The result ends at the
+        lowest of those last keys, because beyond it the unsent items of that group would be missing.
         """
         parts = [self._parts[group] for group in sorted(self._parts)]
         items: list[KeyValue] = sorted((item for part in parts for item in part.items), key=_by_key)

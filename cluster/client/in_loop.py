@@ -8,6 +8,9 @@ A write that is submitted with a `node` goes only to that node, and fails unless
 gRPC hands its calls over one by one, even if a thousand wait, and the nodes answer before the fourth has come. But a
 request costs the nodes as much as dozens of operations. So while calls overlap, the client gathers them until they
 stop coming. The calls of a lone client do not wait.
+
+A *turn* is one round of the engine's work: it reads replies, delivers results, and sends new requests. To *gather*
+calls means to leave them in the engine's inbox for a moment, so that they share one request.
 """
 
 from __future__ import annotations
@@ -58,12 +61,15 @@ class _LoopEngine(Engine):
         if many_overlap and not self._is_gathering:
             self._is_gathering = True
             now_s = self._loop.time()
+            # No call counts as gathered yet, and the first check is due at once.
             self._gather(0, now_s, now_s + GATHER_S_MAX)
 
     def _gather(self, gathered_before: int, due_s: float, until_s: float) -> None:
-        """Wait for more calls while they keep coming, at most until `until_s`. Then send them all.
+        """Check whether calls are still arriving.
 
-        This check was due at `due_s`. If it runs late, the loop was busy, probably with calls that are yet to come.
+        If so, check again after a pause; if not, or at `until_s`, send them all. The previous check found
+        `gathered_before` calls, and scheduled this one for `due_s`. If this one runs late, the loop was busy,
+        probably with further calls, so that also counts as calls arriving.
         """
         gathered = len(self._inbox)
         now_s = self._loop.time()
@@ -95,6 +101,7 @@ class _LoopEngine(Engine):
         """Fail all pending operations, and close the sessions and the sockets."""
         if not self._finished:
             self._stopping = True
+            # With `_stopping` set, `_run` skips its loop and only does the shutdown.
             self._run()
 
     def join(self) -> None:
@@ -106,6 +113,7 @@ class _LoopEngine(Engine):
 
     def _step(self) -> None:
         """Run one turn without waiting, and schedule the next one."""
+        # This turn makes an already scheduled one unnecessary.
         if self._soon is not None:
             self._soon.cancel()
             self._soon = None
@@ -117,6 +125,7 @@ class _LoopEngine(Engine):
             self._ending = f"the client has failed ({type(error).__name__}: {error})"
             self._finish()
             raise
+        # The event loop does not notice replies that ZeroMQ has already buffered, so schedule a turn for them.
         if self._connections.has_unread():
             self._step_soon()
         due = self._core.next_deadline()

@@ -6,6 +6,8 @@ explains, further requests leave at even intervals. The limits of bytes and sequ
 
 One large request makes slow NICs and disks take turns, so the pipeline divides its writes if their size explains the time.
 On a disk with slow syncs, that would only add syncs. A *probe* tells the two apart: one write that travels alone.
+
+The *window* is the number of requests that may be in flight at once, and a `Flight` is one such request.
 """
 
 from __future__ import annotations
@@ -50,7 +52,11 @@ class Pace:
         """From a request to its answer. It falls at once and rises slowly, so that one stall counts little."""
 
     def learn(self, flight: Flight, service_ns: int, latency_ns: int) -> None:
-        """Update the averages with the times of one answer. The answer to a probe only resets the fastest time."""
+        """Update the averages with the times of the answer to `flight`.
+
+        `latency_ns` counts from the sending of the request, and `service_ns` from the answer before it, if that is
+        later. The answer to a probe leaves the averages alone, and becomes the new fastest time.
+        """
         if flight is self.probe:
             self.probe = None
             self.is_probed = True
@@ -61,13 +67,18 @@ class Pace:
             self.service_ns += (service_ns - self.service_ns) // _SMOOTHING
         else:
             self.service_ns = service_ns
+        # The latency rises slowly but falls at once, so that a single stall counts little.
         if 0 < self.latency_ns < latency_ns:
             self.latency_ns += (latency_ns - self.latency_ns) // _SMOOTHING
         else:
             self.latency_ns = latency_ns
 
     def part_bytes(self, shared: Shared[Any]) -> int:
-        """Return the size of the requests into which the pipeline should divide its writes; 0: it should not."""
+        """Return the size of the requests into which the pipeline should divide its writes, or 0 for no division.
+
+        Dividing helps if answers are much slower than both the fastest answer and the expected CPU time. Then the
+        size of the requests is the likely cause.
+        """
         usual_ns = max(self._fastest_ns, _processor_ns(shared))
         is_slow = self.latency_ns >= _SIZE_FACTOR * usual_ns
         fills_two_parts = shared.pending_bytes >= 2 * _PART_BYTES_MIN
@@ -77,7 +88,11 @@ class Pace:
         return 0
 
     def further_at(self, shared: Shared[Any], flights: dict[Flight, None]) -> int:
-        """Return when another request may leave although `flights` fill the usual window; NEVER if none may."""
+        """Return when one more request may be sent although the requests in `flights` fill the usual window.
+
+        Return NEVER if the user has fixed the window, if CPU time explains the latency, or if too many requests or
+        bytes are in flight.
+        """
         config = shared.config
         is_hard_limit = type(config.requests_in_flight) is not UsualWindow
         if is_hard_limit or self.latency_ns < _processor_ns(shared):
@@ -86,6 +101,7 @@ class Pace:
         size_max = config.requests_in_flight * config.request_bytes
         if len(flights) >= REQUESTS_IN_FLIGHT_MAX or size >= size_max:
             return NEVER
+        # Spread the extra requests evenly over one round trip.
         newest = next(reversed(flights))
         return newest.sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // REQUESTS_IN_FLIGHT_MAX)
 

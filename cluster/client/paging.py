@@ -42,6 +42,7 @@ async def read_all(
         while True:
             query = queries.send((await ask(query)).accepted())
     except StopIteration as end:
+        # The generator has no more queries, and its return value is the result.
         result: StoreResult = end.value
         return result
 
@@ -55,10 +56,11 @@ async def changed(
     wait_ms: int = ALL,
     step_ms: int = WAIT_MS,
 ) -> bool:
-    """Wait until a range may differ from what it was at a revision. Return False after `wait_ms` without news.
+    """Wait until a key from `key` to `end` may have changed after `revision`, and return True.
 
-    Also return True if the history since then was compacted, or if the cluster was restored. A node parks each
-    query for at most `step_ms` (see `WAIT_MS`).
+    Also return True if the history since then was compacted, or if the cluster was restored from a backup. Return
+    False if nothing happens for `wait_ms`. `ask` sends one query, a long poll that the node holds for at most
+    `step_ms`.
     """
     query = ReadEvents(key, end, revision + 1, reached=revision)
     while wait_ms > 0:
@@ -70,7 +72,7 @@ async def changed(
         if result.events or was_restored:
             return True
         next_revision, skip = result.next_event
-        if next_revision > result.revision:  # the read had caught up, so the node has parked it
+        if next_revision > result.revision:  # no history was left, so the node has waited
             wait_ms -= step_ms
         query = ReadEvents(key, end, next_revision, skip, reached=result.revision)
     return False
@@ -86,7 +88,10 @@ def dialogue(request: Select | Read) -> Dialogue:
 
 
 def _select(request: Select) -> Dialogue:
-    """Read all pages of a range at the revision of the first one."""
+    """Yield a query for each page of a key range, and return the combined result, sorted and limited as requested.
+
+    All pages are read at one revision, so they form a snapshot. Raises `RefusedError` if the result is too large.
+    """
     check_step(request)
     if request.count_only:
         wanted = 0
@@ -120,7 +125,10 @@ def _select(request: Select) -> Dialogue:
 
 
 def items_of(request: Select, ask: Callable[[Read], StoreResult]) -> Iterator[Item]:
-    """Yield the first keys of a range at its `revision`, with one page in memory at a time."""
+    """Yield the items of a key range at the request's revision, up to its limit. `ask` fetches one page.
+
+    Only one page is in memory at a time. The items come in key order, and are not filtered.
+    """
     check_step(request)
     query = ReadPage(request.key, request.end, request.revision, request.limit or ALL)
     while True:
@@ -133,7 +141,10 @@ def items_of(request: Select, ask: Callable[[Read], StoreResult]) -> Iterator[It
 
 
 def _whole_revisions(query: ReadEvents) -> Dialogue:
-    """Read events until at least one revision is complete, and return only the complete revisions."""
+    """Yield queries for the events from `query.revision` on, and return only the events of complete revisions.
+
+    A page can end in the middle of a revision, but a watcher must get all events of a revision together.
+    """
     page = yield query
     events = list(page.events)
     next_revision, skip = page.next_event

@@ -8,6 +8,10 @@ would be answered with STALE.
 *When does a bulk get a request of its own?* Whenever the window has room for a further request. The
 bulk's caller chose its size, and while one request is written to disk another can travel. For the same
 reason, many single writes are spread over the requests of the window.
+
+*Terms.* Each write gets the next sequence number of the client's session. `acked_below` tells the nodes that the
+client needs no more answers below that number. A *bulk* is many operations submitted in one call, and a *single*
+write is one outside a bulk. The *window* limits the number of requests in flight.
 """
 
 from __future__ import annotations
@@ -50,7 +54,11 @@ class WriteQueue:
         return ended, self._next_seq
 
     def take_without_session(self) -> WriteFlight | None:
-        """Build a request that needs no session, if the caller has asked for one and the next write allows it."""
+        """Build a request that sends the first queued write without a session. Return None if that is not possible.
+
+        It is possible only after `ClientCore.expect_one_write`, and only for the kinds of write that `encode_single`
+        accepts. The nodes recognize a retry by the client's nonce and clock.
+        """
         shared = self._shared
         clock_us = shared.single_clock
         shared.single_clock = 0  # only the client's first write may go without a session
@@ -61,6 +69,7 @@ class WriteQueue:
         if entry is None:
             return None
         body = join_entries([len(entry)], [entry])
+        # A reserved id stands in for the session, and the clock for the sequence number. The count is 1.
         return WriteFlight([self.waiting.popleft()], SINGLE_ID_MIN, clock_us, 1, body)
 
     def take_requests(
@@ -79,6 +88,7 @@ class WriteQueue:
                 acked_below = flight.first_seq  # the oldest request has the lowest numbers
                 break
         seq_limit = acked_below + REPLIES_PER_SESSION_MAX
+        # Spread many single writes evenly over the window, so that the client and the nodes work in parallel.
         singles_max = max(PIPELINED_MIN, math.ceil(shared.pending / config.requests_in_flight))
         requests: list[Flight] = []
         for built in range(requests_max):
@@ -90,7 +100,13 @@ class WriteQueue:
     def _take_request(
         self, acked_below: int, free: int, singles_max: int, part_bytes: int
     ) -> WriteFlight:
-        """Build one request from the front of the queue. It gets the first write, however large that is."""
+        """Remove writes from the front of the queue, number them, and encode them as one request.
+
+        The request always gets the first write, however large. It ends at the configured limits of operations and
+        bytes, or when the sequence numbers run too far ahead of `acked_below`. Single writes also end it at
+        `singles_max` writes, or at `part_bytes` unless that is 0. The window has room for `free` requests, including
+        this one.
+        """
         queue = self.waiting
         config = self._shared.config
         session = self.session
@@ -137,7 +153,10 @@ class WriteQueue:
 def take_read_request(
     queue: deque[Waiting], mode: ReadMode, queries_max: int, free: int
 ) -> ReadFlight:
-    """Build one request from the front of a queue of reads. Its window has room for `free` more requests."""
+    """Remove up to `queries_max` reads from the front of `queue`, and return them as one request.
+
+    The window has room for `free` requests, including this one. If another fits, a bulk starts a request of its own.
+    """
     room = queries_max
     operations: list[Waiting] = []
     while queue and room:
@@ -154,7 +173,10 @@ def take_read_request(
 
 
 def _take_from_bulk(queue: deque[Waiting], first: BulkPart, count_max: int) -> BulkPart:
-    """Remove up to `count_max` operations of the first item of a queue. The rest of that item stays first."""
+    """Remove and return up to `count_max` operations of `first`, the bulk part at the front of `queue`.
+
+    If it has more operations, the rest stays at the front.
+    """
     if first.count <= count_max:
         queue.popleft()
         return first

@@ -15,21 +15,22 @@ from node.kv.reserved import LEASE_IDS, RESERVED_BELOW, is_reserved
 
 def check_write(subject: object) -> None:
     """Raise `DefiniteError` if an operation or a bulk names a reserved key. Reads pass."""
+    # Every reserved key sorts below `RESERVED_BELOW`, so a cheap comparison rules out most keys.
     if isinstance(subject, Operation):
         for key in subject.keys:
             if key < RESERVED_BELOW:
                 _check_key(key)
     elif isinstance(subject, Writes):
         keys = subject.all_keys()
-        if keys and min(keys) < RESERVED_BELOW:  # a fast test that most bulks fail
+        if keys and min(keys) < RESERVED_BELOW:
             for key in filter(is_reserved, keys):
                 _check_key(key)
 
 
 def check_request(request: model.Write) -> None:
-    """Raise `DefiniteError` if any branch of a request of etcd's model names a reserved key or lease.
+    """Raise `DefiniteError` if an etcd-style write names a reserved key or lease, in any branch of a transaction.
 
-    A range delete passes, because the nodes spare the reserved keys in it.
+    A range delete is allowed, because the nodes skip the reserved keys in the range.
     """
     for leaf in model.leaves_of(request):
         if isinstance(leaf, model.Put) or (isinstance(leaf, model.Delete) and not leaf.end):

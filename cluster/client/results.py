@@ -1,4 +1,8 @@
-"""Completes the operations of one pipeline, with the results in a reply or with an error. Without I/O."""
+"""Completes the operations of one pipeline, with the results in a reply or with an error. Without I/O.
+
+A *bulk* is many operations that were submitted in one call, and a `BulkPart` is those of them that travel together.
+`Outcomes.run` is a compact form of a reply's outcomes, which is set only if all of them are OK.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,11 @@ class Results:
         self._group = group
 
     def complete_writes(self, flight: WriteFlight, outcomes: Outcomes) -> list[Waiting]:
-        """Give each write of an answered request its outcome. Return the writes that need a new session."""
+        """Complete each write of an answered request with its outcome or an error.
+
+        Return the writes that were rejected because the session had expired. The caller sends them again in a new
+        one.
+        """
         shared = self._shared
         rejected: list[Waiting] = []
         by_position = outcomes.run or outcomes  # a run finds an outcome without a search
@@ -38,6 +46,7 @@ class Results:
         for waiting in flight.operations:
             start = end
             end += waiting.count
+            # An expired write has already failed with a timeout.
             if waiting.is_expired:
                 continue
             if type(waiting) is BulkPart:
@@ -45,6 +54,7 @@ class Results:
                 continue
             outcome = by_position[start]
             if outcome.code in _RESULT_CODES:
+                # This is `_release`, inlined because it runs for every write.
                 shared.pending -= 1
                 shared.pending_bytes -= waiting.size
                 shared.completions.append(Completion(waiting.ticket, outcome))
@@ -57,8 +67,12 @@ class Results:
     def _complete_bulk_writes(
         self, part: BulkPart, outcomes: Outcomes, flight: WriteFlight
     ) -> list[BulkPart]:
-        """Give a part of a bulk its outcomes. Return the writes that need a new session."""
+        """Complete the writes of a bulk part with their outcomes or errors.
+
+        Return those that must be sent again because the session had expired, as a list of at most one new part.
+        """
         if outcomes.run is not None:
+            # All writes have succeeded.
             self._complete_part(part, outcomes)
             return []
         result_places: list[int] = []
@@ -131,7 +145,11 @@ class Results:
             self._release(pending, pending.gather.add(self._group, result, error))
 
     def _release(self, waiting: Waiting, completion: Completion | None) -> None:
-        """Stop counting operations as pending. `completion` is None while other parts of their call are open."""
+        """Stop counting the operations of `waiting` as pending, and queue the completion of their call.
+
+        `completion` is None if there is nothing to report, as when other parts of the same call are still
+        unfinished.
+        """
         shared = self._shared
         shared.pending -= waiting.count
         shared.pending_bytes -= waiting.size
@@ -152,6 +170,7 @@ def _error_of(code: int) -> ClientError:
     """Return the error for an outcome code that is not a result."""
     if code == OutcomeCode.BAD_OPERATION:
         return DefiniteError("the node cannot read this operation")
+    # Any other code, such as an expired session, leaves open whether an earlier attempt was applied.
     name = OutcomeCode(code).name if code in list(OutcomeCode) else code
     text = f"answered {name} after an earlier attempt that may have been applied"
     return IndefiniteError(text)

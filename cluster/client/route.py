@@ -10,6 +10,8 @@ Consecutive failures double the wait, up to a maximum. In the search, several at
 failure, so that the wait stays short compared with the election. A hint is followed at once, but only
 three times in a row, since two nodes could name each other. There are no random numbers: the same
 events lead to the same choices.
+
+A *pinned* route always uses one given node. A *silent* node is one whose answer has timed out.
 """
 
 from __future__ import annotations
@@ -85,10 +87,11 @@ class Route:
         return self._leader or self._guess
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """Note that `node` has answered as a leader, and reset the backoff.
+        """Note that `node` has answered as a leader: make it the confirmed leader, and reset the backoff.
 
-        A late answer from an older term does not change the leader. The exception is the node that a search
-        has just reached: a restore sets terms back, and the route would otherwise never confirm a leader again.
+        A late answer from an older term does not change the leader, unless `node` is the one that the search is
+        trying. Restoring the cluster from a backup lowers its term, and without this exception no leader would be
+        confirmed again.
         """
         self._silent.pop(node, None)
         ends_search = node == self.target and not self.confirmed
@@ -162,7 +165,10 @@ class Route:
         return self._silent.get(node, now) > now
 
     def failed(self, node: NodeId, now: int, reason: str) -> None:
-        """Back off and turn to the next node: `node` is unreachable, silent, or not the leader and gave no hint."""
+        """Move on to the next node and back off, because `node` is unreachable, silent, or gave no usable hint.
+
+        A pinned route keeps its node. The backoff doubles only once in `attempts_per_backoff` attempts.
+        """
         if self.target != node:
             return  # the route already uses another node
         if not self._pinned:
@@ -186,7 +192,10 @@ class Route:
         self.confirmed = False
 
     def _back_off(self, now: int, trouble: str, failures: int = 1) -> None:
-        """Pause all sending. Each of the `failures` doubles the pause after this one."""
+        """Pause all sending for the current backoff time, and remember `trouble` for error messages.
+
+        With `failures` 1, the next pause is twice as long, up to the maximum. With 0, it stays the same.
+        """
         wait = self._config.backoff_ns_min << min(self._failures, _DOUBLINGS_MAX)
         self.resume_at = now + min(wait, self._config.backoff_ns_max)
         self._failures += failures
@@ -227,11 +236,11 @@ class FollowerRoute(Route):
 
 
 class NearestRoute(FollowerRoute):
-    """A `FollowerRoute` that also heeds distances.
+    """A `FollowerRoute` that prefers near nodes in a cluster with regions.
 
-    With regions, it uses the nearest ready node, and of equally near ones not the leader. A node that lags holds a
-    read until it has applied enough, so a late answer counts like none. Each return to such a node may delay reads
-    by a timeout. Therefore the route stays away twice as long each time.
+    It uses the nearest *ready* node, which is one that has not recently failed or answered late. Among equally near
+    nodes it prefers a follower. A lagging node holds a read until it has caught up, so a late answer counts as a
+    timeout. Each return to such a node may delay reads again, so the route stays away twice as long each time.
     """
 
     __slots__ = ("_known_leader", "_late_counts", "_shared", "_unready")
@@ -246,13 +255,20 @@ class NearestRoute(FollowerRoute):
         """How often in a row a node was late."""
 
     def choose_nearest(self, now: int) -> None:
-        """Turn to the nearest ready node, unless a search is running: that must also reach the distant nodes."""
+        """Make the nearest ready node the target.
+
+        Do nothing during a search after failed attempts, because the search must also get to the distant nodes.
+        """
         if not self._misses:
             ready = (node for node in self._order() if self._is_ready(node, now))
             self._guess = next(ready, self._guess)
 
     def _order(self) -> list[NodeId]:
-        """Return the nodes by distance. Among equally near ones, the leader is last and clients begin at different ones."""
+        """Return the nodes, the nearest first. Without regions, return them in their usual order.
+
+        Equally near nodes are rotated by a number that differs between clients, to spread the load. The leader comes
+        last among them.
+        """
         round_trips = self._shared.round_trips
         if not round_trips:
             return self._nodes
@@ -267,7 +283,11 @@ class NearestRoute(FollowerRoute):
         return order
 
     def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
-        """Skip a node whose answer was late. Forget the earlier delays of a ready node that was in time."""
+        """Judge a node by the latency of one answer.
+
+        If the answer was late, avoid the node for a while. If it was in time and the node is not being avoided,
+        reset the node's count of late answers.
+        """
         limit_ns = self._shared.answer_ns_max()
         if latency_ns > limit_ns:
             self._skip_late_node(node, now, limit_ns)
@@ -278,14 +298,21 @@ class NearestRoute(FollowerRoute):
         return self._unready.get(node, 0) <= now
 
     def _skip_late_node(self, node: NodeId, now: int, timeout_ns: int) -> None:
-        """Skip a node twice as long as the last time. Further late answers during that time do not count."""
+        """Avoid a late node for a time that doubles with each late answer in a row, up to a limit.
+
+        Late answers that arrive while the node is already avoided do not count.
+        """
         if self._is_ready(node, now):
             late_count = min(self._late_counts.get(node, 0) + 1, _LATE_COUNT_MAX)
             self._late_counts[node] = late_count
             self._unready[node] = now + (timeout_ns << late_count)
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """Note that `node` has answered. With regions, stay even with the leader if `_order` puts it first."""
+        """Note that `node` has answered.
+
+        A `FollowerRoute` would then move away from the leader. With regions, `choose_nearest` decides by distance
+        instead.
+        """
         if self._shared.round_trips:
             self._known_leader = origin.leader
             self._left_leader_in_term = origin.term  # keeps the base class from turning away
@@ -297,7 +324,11 @@ class NearestRoute(FollowerRoute):
         super().timed_out(node, now, timeout_ns)
 
     def not_connected(self, node: NodeId, now: int) -> None:
-        """Search on, unless the client is new: its connection to the nearest node may need a moment."""
+        """Handle a request that could not be sent to `node`, usually by moving on to the next node.
+
+        With regions, a client that has had no answer yet first retries a few times. Its connection to the nearest
+        node may still be opening.
+        """
         is_new = self.heard_at < 0 and self._failures < _CONNECT_ATTEMPTS
         if self._shared.round_trips and is_new:
             self._back_off(now, f"node {node}: not connected")
@@ -305,7 +336,10 @@ class NearestRoute(FollowerRoute):
             super().not_connected(node, now)
 
     def failed(self, node: NodeId, now: int, reason: str) -> None:
-        """Search on, and skip `node` for one timeout. A refusal costs little, so the route soon asks it again."""
+        """Move on to the next node, and keep `choose_nearest` from returning to `node` for one request timeout.
+
+        Unlike after a late answer, this time does not grow, because a quick failure delays reads very little.
+        """
         until = now + self._shared.answer_ns_max()
         self._unready[node] = max(self._unready.get(node, 0), until)
         super().failed(node, now, reason)

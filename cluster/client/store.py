@@ -81,7 +81,11 @@ def _run_blocking[T](work: Coroutine[Any, Any, T]) -> T:
 
 
 def _check_fields(request: Any, kind: type[ValueError]) -> None:
-    """Raise `kind` with the name of the first field that has a wrong type. This is too slow for every request."""
+    """Find the first field of a request that has a wrong type, and raise an error of class `kind` that names it.
+
+    Each field is encoded, and then decoded as its declared type. That is slow, so it runs only after a request
+    failed.
+    """
     if not isinstance(request, Write | Read | Compare):
         raise kind(
             "a malformed request: expected Put, Select, Txn or another request type, got"
@@ -122,7 +126,11 @@ class _FalseResult(StoreResult, frozen=True):
 
 
 def _false_if_failed(request: Write | Read, result: StoreResult) -> StoreResult:
-    """Make a result false if its condition failed, and likewise those of its steps."""
+    """Return `result` in a form that is false in an `if` when the request's condition did not hold.
+
+    This lets callers write `if store.do(Txn(...))`. The results of a transaction's steps are converted in the same
+    way.
+    """
     match request:
         case Txn():
             steps = request.then if result.succeeded else request.otherwise
@@ -191,9 +199,13 @@ class Store:
             raise
 
     def _do(self, request: Write | Read) -> StoreResult:
-        """Send a write as one operation, or a read as one query for each of its pages."""
+        """Send a write as one operation, or a read as one query for each page, and wait for the result.
+
+        A write to raftdeck's own keys or leases is refused, unless the scope or the client allows it.
+        """
         if self.scope is Scope.INTERNAL and isinstance(request, Grant) and not request.lease:
-            request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))  # a reserved id
+            # raftdeck's own leases take their ids from a reserved range.
+            request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
         if not isinstance(request, Select | Read):
             operation = commands.request(request, scope=self.scope)
             if self.scope is Scope.NATIVE and not getattr(self.client, "allows_reserved", False):
@@ -207,13 +219,15 @@ class Store:
         return unpack_result(answer.result())
 
     def watch(self, key: bytes, end: bytes = b"", revision: int = 0) -> Iterator[StoreResult]:
-        """Return an endless iterator of results, with all `events` from a revision on (0: from now).
+        """Watch `key`, or the range from `key` to `end`. Return an endless iterator of results with their `events`.
 
-        A result has only whole revisions. One without events tells the progress: at first, and then
-        once a second. After an error, a new watch continues at `next_event[0]` of the last result.
+        The events begin at `revision`; 0 means from now. A result has only whole revisions. A result without events
+        reports progress: one comes at first, and then one each second. After an error, start a new watch at
+        `next_event[0]` of the last result.
 
-        Raises `RefusedError` (FUTURE) if a linearizable watch finds the map at a lower revision than before:
-        the cluster was restored, and will use those revisions again for other changes.
+        Raises `RefusedError` (COMPACTED) if the history at `revision` is gone. Raises `RefusedError` (FUTURE) if a
+        linearizable watch finds the map at a lower revision than before: the cluster was restored from a backup, and
+        will use those revisions again for other changes.
         """
         check_part("key", key, bytes | bytearray | memoryview, "bytes")
         check_part("end", end, bytes | bytearray | memoryview, "bytes")
@@ -225,9 +239,14 @@ class Store:
         return self._follow(key, end, first_revision, summary.revision)
 
     def _follow(self, key: bytes, end: bytes, revision: int, seen: int) -> Iterator[StoreResult]:
-        """Yield the results of a watch from `revision` on. `seen` is the map's revision in the last answer."""
+        """Yield the results of a watch from `revision` on, with one long poll for each.
+
+        `seen` is the store's revision in the last answer. Raises `RefusedError` (FUTURE) if the revision goes back,
+        because the cluster was then restored from a backup.
+        """
         has_defaults = self.mode is None and self.node is None
         is_linearizable = has_defaults or self.mode in (LINEARIZABLE, FOLLOWER)
+        # The node uses this random id to count the watchers of each client.
         reader = secrets.randbits(62)
         wait_ms = 0  # the first result comes at once
         while True:
@@ -246,9 +265,9 @@ class Store:
 
     @contextlib.contextmanager
     def lease(self, ttl_s: int, lost: Callable[[], object] = lambda: None) -> Iterator[int]:
-        """Yield a lease, keep it alive, and revoke it at the end.
+        """Grant a lease and yield its id. A background thread renews it, and it is revoked when the block ends.
 
-        If it has ended, or could not be renewed in time, another thread calls `lost`.
+        That thread calls `lost` if the lease has ended early, or could not be renewed in time.
         """
         granted = self.do(Grant(ttl_s))
         ending = threading.Event()
@@ -278,10 +297,11 @@ class Store:
             yield self.acquire(name, lease, wait_s)
 
     def acquire(self, name: bytes, lease: int, wait_s: float = math.inf) -> Held:
-        """Wait for a lock, in the same queue as `etcdctl lock`. Raises TimeoutError after `wait_s`.
+        """Wait for the lock `name`, in the same queue as `etcdctl lock`. Raises TimeoutError after `wait_s`.
 
-        The oldest key below `name/` holds the lock. Our key must still exist then: etcd 3.4.3 did not check
-        that (jepsen.io/analyses/etcd-3.4.3).
+        Each contender creates a key below `name/` that is bound to its lease, and the oldest key holds the lock. If
+        the lease ends during the wait, our key vanishes, and this raises `RefusedError`. etcd 3.4.3 lacked that
+        check (jepsen.io/analyses/etcd-3.4.3).
         """
         check_type("name", name, bytes | bytearray | memoryview | SupportsBytes, "bytes")
         check_integer("lease", lease)
@@ -304,6 +324,7 @@ class Store:
             if left_s < 0:
                 self.do(Delete(key))
                 raise TimeoutError(f"another client still holds the lock after {wait_s:g} s")
+            # Sleep until the queue changes, but at most for a minute, and then look again.
             wait_ms = math.ceil(1000 * min(left_s, 60))
             _run_blocking(
                 changed(ahead.key, ahead.end, found.revision, linearizable._ask, wait_ms=wait_ms)

@@ -131,7 +131,7 @@ class ClientConfig:
     """
 
     def __post_init__(self) -> None:
-        """Raise ValueError unless the node's limits allow these windows."""
+        """Round the settings up to integers. Raise ValueError if one exceeds the nodes' limits or its own maximum."""
         for setting in fields(ClientConfig):
             value = getattr(self, setting.name)
             check_number(setting.name, value)
@@ -267,6 +267,7 @@ Query = Get | Range | ModelQuery
 def prefix_end(prefix: bytes) -> bytes:
     """Return the first key after all keys with a prefix; empty if there is none."""
     check_type("prefix", prefix, bytes | bytearray, "bytes")
+    # Increment the last byte that can be incremented, and drop the 0xff bytes after it.
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 

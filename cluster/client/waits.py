@@ -1,7 +1,7 @@
-"""The pipeline of the reads that a node may park (`ReadEvents.wait_ms`). Without I/O.
+"""The pipeline for long polls: reads that a node *parks* until an event occurs or `ReadEvents.wait_ms` passes.
 
-A node answers them in any order and at any time. So each is a request of its own, and they share neither a
-window nor a route with other requests.
+It does no I/O. A node answers such reads in any order and at any time. So each is a request of its own, and they
+share neither a window nor a route with other requests.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def wait_ns(subject: object) -> int:
 
 
 class WaitPipeline(Pipeline):
-    """A `Pipeline` in which the silence of a node counts only after the wait of the query."""
+    """A `Pipeline` whose requests time out only after the time for which the node may park them."""
 
     _room = 0
     """How many more requests may leave before `_refill_at`."""

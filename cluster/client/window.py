@@ -1,4 +1,8 @@
-"""The reads, or the writes, that a pipeline has under way. Without I/O. A reply costs the same however many there are."""
+"""The reads, or the writes, that a pipeline has under way. Without I/O. A reply costs the same however many there are.
+
+Each sending of a request (a `Flight`) is an *attempt* with its own request id. The *clock* of an attempt measures
+its timeout. It restarts when the attempt before it is answered, so that waiting in line does not count.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,10 @@ class Window:
     def start_attempts(
         self, flights: Sequence[Flight], first_id: int, node: NodeId, now: int
     ) -> None:
-        """Wait for the answers to new attempts with consecutive ids. All get the timeout of the first."""
+        """Record that `flights` are sent to `node`, with request ids from `first_id` on, and start their timeouts.
+
+        All of them get the timeout that is computed for the first.
+        """
         timeout_at = now + self._timeout(flights[0])
         for request_id, flight in enumerate(flights, first_id):
             if not flight.number:  # its first attempt
@@ -42,7 +49,10 @@ class Window:
             self.awaited[request_id] = flight
 
     def pass_clock(self, request_id: int, since: int) -> None:
-        """Let the clock of the next attempt after `request_id` start at `since`, unless it has started later."""
+        """Restart the timeout of the first awaited attempt after `request_id`, so that it counts from `since`.
+
+        Leave it alone if it already counts from a later time.
+        """
         for later_id, flight in self.awaited.items():
             if later_id > request_id:
                 attempt = flight.attempts[later_id]
@@ -52,7 +62,10 @@ class Window:
                 return
 
     def stop_waiting(self, flight: Flight) -> None:
-        """Wait no longer for the current attempt of a request, if it has one. A late answer still counts."""
+        """Stop waiting for the current attempt of a request, if it has one. A late answer to it is still accepted.
+
+        If the attempt is unanswered, the next attempt inherits the start of its timeout.
+        """
         request_id = flight.current
         flight.current = 0
         was_awaited = self.awaited.pop(request_id, None) is not None

@@ -1,4 +1,10 @@
-"""`Admin` creates, changes and describes logs."""
+"""`Admin` creates, changes and describes the logs of the distributed log service, which are like Kafka's topics.
+
+The *catalog* lists all logs. It is one key of the replicated key-value map. A log has partitions, each with a
+*number* within its log and an *id* that is unique in the cluster. A partition's *sequencer* is the node that assigns
+its offsets, and an *epoch* is the stretch of the partition that one sequencer writes. Records below the *released*
+offset can be read. The *last stable offset* is where the oldest open transaction begins.
+"""
 
 from __future__ import annotations
 
@@ -73,10 +79,11 @@ def new_id() -> int:
 
 
 def new_id_for(cluster_id: bytes, log: str, groups: int = _USUAL_GROUPS) -> int:
-    """Return a `new_id` whose Raft group, of so many `groups`, is the same for every log of this name.
+    """Return a random first partition id that falls into the same Raft group whenever a log of this name is created.
 
-    The group's term is Kafka's leader epoch. librdkafka ignores a leader with a lower epoch than it
-    has seen, even in a topic that was created again (its issue 4898). Its producer then hangs.
+    The group is the id modulo the number of groups, and its term serves as Kafka's leader epoch. librdkafka ignores
+    a leader with a lower epoch than it has seen, even in a topic that was created again (its issue 4898), and its
+    producer then hangs. In the same group, the term cannot fall.
     """
     digest = hashlib.sha256(bytes(cluster_id) + repr(log).encode()).digest()
     return new_id() // groups * groups + int.from_bytes(digest) % groups
@@ -151,6 +158,7 @@ class Admin(Closing):
         first_id = new_id_for(self.endpoints.cluster_id, name)
         log = changes.divided(LogSpec(name, **settings), partitions, first_id)
         self.add(log)
+        # This returns only when every partition has a sequencer that answers.
         self._places(log)
         return log
 
@@ -166,7 +174,11 @@ class Admin(Closing):
         self._change(add)
 
     def replication(self, nodes: Sequence[int] | None = None, **given: Any) -> Replication:
-        """Fill in the defaults: three copies if the log has enough `nodes`, and most of them for W."""
+        """Return replication settings for a log on `nodes`, with defaults for the fields that are not `given`.
+
+        The number of copies `n` is 3, or the number of nodes if there are fewer. The write quorum `w` is a majority
+        of `n`.
+        """
         check_has("nodes", nodes or (), "__len__", "a list of node numbers")
         copies = given.pop("n", min(3, len(nodes or self.members())))
         return Replication(copies, given.pop("w", copies // 2 + 1), **given)
@@ -179,7 +191,10 @@ class Admin(Closing):
         retain_s: int | None = None,
         retain_bytes: int | None = None,
     ) -> LogSpec:
-        """Change settings. Other `nodes` begin a new epoch; old records stay where they are."""
+        """Change a log's storage nodes or retention, and return the changed log. None leaves a setting as it is.
+
+        A change of `nodes` begins a new epoch on those nodes. Old records stay where they are.
+        """
         check_part("nodes", nodes, Iterable | None, "a list of node numbers")
         given = {
             "nodes": nodes and tuple(nodes),
@@ -196,35 +211,48 @@ class Admin(Closing):
         return self.update(name, altered)
 
     def split(self, name: str, partition: int) -> LogSpec:
-        """End a partition, and give its keys to two new ones."""
+        """Close a partition, and divide its key range between two new ones.
+
+        Wait until they open, and return the log.
+        """
         log = self.update(name, lambda log: changes.split(log, partition, first_id=new_id()))
         self._await_successors(log, 2)
         return log
 
     def merge(self, name: str, first: int, second: int) -> LogSpec:
-        """End two partitions with neighbouring keys, and give their keys to a new one."""
+        """Close two partitions with adjacent key ranges, and open one for both ranges.
+
+        Wait for it, and return the log.
+        """
         log = self.update(name, lambda log: changes.merge(log, first, second, first_id=new_id()))
         self._await_successors(log, 1)
         return log
 
     def _await_successors(self, log: LogSpec, count: int) -> None:
-        """Wait for the last partitions. They open when their parents have no open transaction."""
+        """Wait until the last `count` partitions of `log`, which a split or a merge has just added, are open.
+
+        They open only when the partitions that they replace (their parents) have no open transaction. Raises
+        `IndefiniteError` if that takes longer than the timeout.
+        """
         parents = [
             number
             for number, partition in enumerate(log.partitions)
             if partition.id in log.partitions[-1].parents
         ]
         deadline = self.deadline()
+        # `oldest` is a partition's oldest open transaction, or None.
         while any(place.oldest for place in self.settled(log, parents).values()):
             if monotonic_ns() > deadline:
                 raise IndefiniteError(
                     "the new partitions open when no transaction is open in the old ones"
                 )
             time.sleep(0.1)
+        # This returns only when the sequencers of the new partitions answer.
         self._places(log, range(len(log.partitions))[-count:])
 
     def remove(self, name: str | LogSpec) -> None:
-        """Remove a log with all its records."""
+        """Remove a log with all its records, and make sure that the nodes stop accepting records for it."""
+        # `without` runs again after a conflict, so the last item is the log that was really removed.
         found: list[LogSpec] = []
 
         def without(catalog: Catalog) -> Catalog:
@@ -239,20 +267,26 @@ class Admin(Closing):
         self.session.run(router.loop.gather, stops)
 
     async def _stop_sequencers(self, removed: LogSpec, node: int) -> None:
-        """Wait until a node knows that a log is removed. If it lags for too long, end its epochs of that log.
+        """Wait until `node` knows that a log is removed. If that takes too long, end its epochs of that log.
 
-        Otherwise it could acknowledge records that are meant for a new log of the same name.
+        A node that has not heard of the removal could acknowledge records that are meant for a new log of the same
+        name.
         """
         loop = self.session.router.loop
         deadline = loop.now + _REMOVAL_NS
         while loop.now < deadline:
             reply = await loop.ask(node, Inspect(removed.partitions[0].id), _REMOVAL_NS)
+            # A report or NOT_SEQUENCER means that the node still knows the log. Any other failure means that it has
+            # learned of the removal, or does not answer.
             if isinstance(reply, Failed) and reply.problem is not Problem.NOT_SEQUENCER:
                 return
             await loop.sleep(5 * MS)
 
         async def stop(partition: int) -> None:
-            """End the node's epoch. The next sequencer confirms the catalog, and so learns of the removal."""
+            """End the epoch if the node is the sequencer.
+
+            The next sequencer rereads the catalog, and sees the removal.
+            """
             report = await loop.ask(node, Inspect(partition), _REMOVAL_NS)
             if isinstance(report, PartitionReport):
                 await loop.ask(node, EndEpoch(partition, report.now.term), _REMOVAL_NS)
@@ -260,7 +294,11 @@ class Admin(Closing):
         await loop.gather(stop(partition.id) for partition in removed.partitions)
 
     def _catalog(self, *, if_damaged: Catalog | None = None) -> tuple[bytes | None, Catalog]:
-        """Read the catalog, and return its stored value too. Raises `LogError` if it is damaged, unless `if_damaged`."""
+        """Read the catalog. Return its raw value, for a later compare-and-set, and the decoded catalog.
+
+        If the value is damaged, return `if_damaged` as the catalog, or raise `LogError` if that is None. A value in
+        a newer format always raises `LogError`.
+        """
         item = self.map.get(CATALOG_KEY).item
         value = item.value if item else None
         try:
@@ -280,6 +318,8 @@ class Admin(Closing):
         while True:
             value, catalog = self._catalog(if_damaged=if_damaged)
             catalog = change(catalog)
+            # If the catalog's key is missing but the nodes have records, the catalog was lost. Refuse to start a new
+            # one.
             if value is None and catalog.logs and self.has_unlisted_records():
                 raise LogError(f"no log can be created: {UNLISTED}")
             if self.map.cas(CATALOG_KEY, value, catalog.encode()).code == OutcomeCode.OK:
@@ -288,18 +328,24 @@ class Admin(Closing):
     def has_unlisted_records(self) -> bool:
         """Tell whether a node stores records that belong to no log, because the catalog was lost or replaced.
 
-        A silent node is not asked again; the status names what it has when it returns.
+        A node that does not answer counts as having none. If it has some, the cluster's status shows them when it
+        returns.
         """
         return self.session.run(self._finds_unlisted)
 
     async def _finds_unlisted(self) -> bool:
         """Ask all nodes whether they store partitions that the catalog does not list."""
         router = self.session.router
+        # Every request names a partition, but this one ignores it. Each reply has the count in its `offset` field.
         replies = await router.loop.ask_all(router.nodes(), CountUnlisted(0), _COUNT_NS)
         return any(done.offset for done in only(Done, replies).values())
 
     def forget(self, partition_ids: Iterable[int]) -> None:
-        """Delete the records of partitions that the catalog has lost (`DlogSnapshot.unlisted`). Others stay."""
+        """Let the nodes delete the records of partitions that the catalog has lost (`DlogSnapshot.unlisted`).
+
+        The ids are added to the catalog's list of removed partitions. Ids that belong to an existing log are
+        ignored. A damaged catalog is replaced by one without logs.
+        """
         check_type("partition_ids", partition_ids, Iterable, "a list of ids")
         lost = set(partition_ids)
         for partition in lost:
@@ -314,7 +360,10 @@ class Admin(Closing):
         self._change(forgetting, if_damaged=Catalog())
 
     def update(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
-        """Replace a log's settings atomically. `change` is called again if another client comes between."""
+        """Replace the log `name` with `change(log)` atomically, and return the result.
+
+        If another client changes the catalog in the meantime, `change` is called again.
+        """
         check_function("change", change)
 
         def changed(catalog: Catalog) -> Catalog:
@@ -341,7 +390,10 @@ class Admin(Closing):
         *,
         committed: bool = False,
     ) -> dict[int, range]:
-        """Return the offsets that can be read. With `committed`, they end at the last stable offset."""
+        """Return the range of readable offsets of each partition.
+
+        With `committed`, a range ends where the partition's oldest open transaction begins (the last stable offset).
+        """
         if committed:
             places = self.settled(self.log(name), partitions)
             return {number: range(place.start, place.stable) for number, place in places.items()}
@@ -351,7 +403,10 @@ class Admin(Closing):
     def offsets_at(
         self, name: str, time_ms: int, partitions: Iterable[int] | None = None
     ) -> dict[int, int]:
-        """Return offsets before which all records are older than a Unix time. Batches count as a whole."""
+        """Return, for each partition, an offset before which all records are older than the Unix time `time_ms`.
+
+        The search treats each batch of records as a unit.
+        """
         check_part("time_ms", time_ms, SupportsIndex, "an integer")
         found = self._ask(
             self.log(name), partitions, lambda partition_id: FindTime(partition_id, time_ms), Done
@@ -359,7 +414,10 @@ class Admin(Closing):
         return {number: done.offset for number, done in found.items()}
 
     def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
-        """Give up the records below an offset, up to the oldest open transaction. Return the first offset that is left."""
+        """Delete a partition's records below `offset`, and return the first offset that is left.
+
+        The trim stops at the oldest open transaction.
+        """
         check_type("log", log, str | LogSpec, "a name or a LogSpec")
         check_part("offset", offset, SupportsIndex, "an integer")
         spec = self.log(log) if isinstance(log, str) else log
@@ -374,13 +432,15 @@ class Admin(Closing):
         start = ask()
         if start >= offset:
             return start
-        self.settled(spec, [partition])  # the transaction may have expired
+        # An open transaction may have stopped the trim. End it if it is decided or expired, and try again.
+        self.settled(spec, [partition])
         return ask()
 
     def compact(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, int]:
         """Compact a log now, regardless of Kafka's segments and lags, and wait until every replica is done.
 
-        Return the offsets below which that is so. They end at the oldest open transaction.
+        Return, for each partition, the offset below which it is compacted. Compaction stops at the oldest open
+        transaction.
         """
         log = self.log(name)
         if not log.compact:
@@ -393,6 +453,7 @@ class Admin(Closing):
         deadline = self.deadline()
 
         async def compact(number: int, node: int) -> None:
+            """Ask a node to compact its copies of a partition. Retry until the deadline or a final refusal."""
             request = Compact(log.partitions[number].id, places[number].released)
             while isinstance(reply := await loop.ask(node, request, deadline - loop.now), Failed):
                 await loop.sleep(50 * MS)
@@ -414,20 +475,24 @@ class Admin(Closing):
     def seal(
         self, name: str, partitions: Iterable[int] | None = None, *, accept_loss: bool = False
     ) -> dict[int, PartitionReport]:
-        """Seal the open epochs, and wait for the next ones.
+        """End the current epoch of each partition, and wait until the next one is open. Return the new reports.
 
-        With `accept_loss`, recovery does not wait for removed nodes. Then acknowledged records after the
-        last checkpoint may vanish, and their offsets may be used again. Consumer groups that had read them
-        go back to the new end; if the call fails, repeat it for that.
+        With `accept_loss`, recovery does not wait for nodes that were removed from the cluster. Then acknowledged
+        records after the last checkpoint may vanish, and their offsets may be used again. Consumer groups that had
+        read them are moved back to the new end. If the call fails, repeat it, so that this step is not left out.
         """
         router = self.session.router
         deadline = self.deadline()
 
         async def renew(before: PartitionReport) -> PartitionReport:
-            """End one partition's epoch until a later one is open. Then move the groups' offsets back to its end."""
+            """Ask for the end of a partition's epoch until a later one is open. Return the partition's new report.
+
+            Consumer groups whose offsets point into lost records are moved back.
+            """
             old = before.now
             open_epoch = old.term if old.phase == "active" else 0
             if old.phase != "active" and before.epochs:
+                # Recovery may drop records. First label the offsets at risk with their epoch, for `pull_back`.
                 await self.groups.note_epoch(
                     old.id, before.epochs[-1].number, old.released, offsets
                 )
@@ -450,12 +515,18 @@ class Admin(Closing):
         return {number: future.result() for number, future in futures.items()}
 
     def _places(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
-        """Ask the sequencers for the bounds of partitions."""
+        """Ask the sequencers for each partition's start, end and oldest open transaction. Wait until they answer."""
+        # Without an offset, only the sequencer answers. A node may hold the request for 100 ms.
         return self._ask(log, numbers, lambda partition: Locate(partition, None, 100), Place)
 
     def settled(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
-        """Return the ends of partitions. First end the transactions that were open, as far as they are decided."""
+        """Return each partition's start, end and oldest open transaction, after cleaning up abandoned transactions.
+
+        A transaction that is decided or has expired stays open in a partition until its commit or abort marker is
+        written. This writes those markers, oldest first, and stops at a transaction that is still running.
+        """
         places = self._places(log, numbers)
+        # Only handle transactions that began before the present end, so that new ones cannot prolong the loop.
         for number, end in [(number, place.released) for number, place in places.items()]:
             while (oldest := places[number].oldest) and oldest.offset < end:
                 partition_id = log.partitions[number].id
@@ -465,9 +536,10 @@ class Admin(Closing):
         return places
 
     def checkpoint(self, log: LogSpec, numbers: Iterable[int]) -> dict[int, Ends]:
-        """Commit a checkpoint in some partitions, and return their ends.
+        """Make the sequencers of some partitions commit their current ends through Raft, and return those ends.
 
-        These are not from a deposed sequencer, and no offset below them is used again, even after `accept_loss`.
+        The commit proves that an answer is not from a deposed sequencer. No offset below these ends is used again,
+        even after `seal` with `accept_loss`.
         """
         wait_ms = min(WAIT_MS_MAX, int(1000 * self.timeout))
         follow = partial(Follow, wait_ms=wait_ms, confirm=True)
@@ -481,7 +553,12 @@ class Admin(Closing):
         kind: type[R],
         attempt_ns: int = 2 * SECOND,
     ) -> dict[int, R]:
-        """Ask the sequencers of several partitions at the same time."""
+        """Ask the sequencers of several partitions at once, and return the replies by partition number.
+
+        `numbers` None means all partitions. `request_for` builds the request from a partition's id, and `kind` is
+        the type of the expected reply. Each attempt may take `attempt_ns`. Raises `ClientError` if a partition
+        fails.
+        """
         check_type("partitions", numbers, Iterable | None, "a list of numbers")
         deadline = self.deadline()
 
@@ -489,6 +566,7 @@ class Admin(Closing):
             request = request_for(changes.partition_of(log, number).id)
             reply = await self.session.router.ask(request, deadline, attempt_ns)
             if isinstance(reply, Failed):
+                # A trim changes the log, and may have taken effect despite the failure.
                 in_doubt = isinstance(request, Trim) and reply.problem is not Problem.BAD_REQUEST
                 raise error_of(reply, number, in_doubt=in_doubt)
             assert isinstance(reply, kind)

@@ -31,6 +31,7 @@ class _Wrapper[C: Closing]:
     if not TYPE_CHECKING:  # a type checker would accept every name
 
         def __getattr__(self, name: str) -> object:
+            """Explain the error if the client is used before `async with` has created `sync`, the blocking client."""
             if name == "sync":
                 raise AttributeError(f"this {type(self).__name__} is not open; use `async with`")
             return object.__getattribute__(self, name)
@@ -99,6 +100,7 @@ class AsyncProducer(_Wrapper[Producer]):
 
     async def send_many(self, records: Iterable[Record], partition: int | None = None) -> Receipt:
         """Send records, and wait until the receipt has their outcomes."""
+        # The lock keeps the records in the order of the calls, even if a call must wait for room in the buffer.
         async with self._in_order:
             if not self.sync.has_room:
                 await asyncio.to_thread(self.sync.wait_for_room)
@@ -114,16 +116,18 @@ class AsyncConsumer(_Wrapper[Consumer]):
     _kind = Consumer
 
     async def poll(self, wait_s: float = 1.0) -> list[Entry]:
-        """See `Consumer.poll`."""
+        """Return the next records of one partition, or [] after `wait_s`. Raises as `Consumer.poll` does."""
         check_seconds("wait_s", wait_s)
         deadline = monotonic() + wait_s
         while True:
+            # Only the wait runs on a thread. The records are taken here, so a cancelled call loses none.
             await asyncio.to_thread(self.sync.wait, max(0, deadline - monotonic()))
             entries = self.sync.take()
             if entries or self.sync.has_ended or monotonic() >= deadline:
                 return entries
 
     async def __aiter__(self) -> AsyncIterator[Entry]:
+        """Yield the records one by one. When none is ready, wait on a thread, so that the event loop keeps running."""
         while not self.sync.has_ended:
             for entry in self.sync.one_by_one():
                 yield entry

@@ -1,4 +1,8 @@
-"""Completes the trims that the archiver has decided on. `cluster.services.sql.catalog` describes its keys."""
+"""Completes the trims that the archiver has decided on. `cluster.services.sql.catalog` describes its keys.
+
+The archiver copies a log's records into an archive, and may then *trim* the log, which deletes its oldest records.
+It stores each trim's offset in the replicated map before it sends the trim.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +23,18 @@ def archive_prefix(admin: Admin) -> bytes:
 
 
 def finish_trims(admin: Admin, log: LogSpec, numbers: Container[int] | None = None) -> None:
-    """Do the trims that were decided before. Then an archiver that sends one late deletes nothing."""
+    """Carry out the trims that the archiver has stored for a log, in the partitions `numbers` (None: all).
+
+    Call this before reading from the log's start. Otherwise a delayed trim could delete records under the reader.
+    """
     prefix = archive_prefix(admin) + TRIMS + b"%d/" % log.partitions[0].id
     found = admin.session.run(admin.session.map_of(admin.map).below, prefix).items()
-    trims = {int(n): decoded(x, int) for n, x in found if numbers is None or int(n) in numbers}
+    # The rest of each key is a partition's number, and the value is the offset up to which to trim.
+    trims = {
+        int(key): decoded(item, int)
+        for key, item in found
+        if numbers is None or int(key) in numbers
+    }
     if trims:
         log = admin.log(log)  # it may have more partitions by now
         for number, span in admin.offsets(log, trims).items():

@@ -1,4 +1,9 @@
-"""Changes of the catalog, as pure functions. They raise `LogError` for what cannot work."""
+"""Changes of the catalog, as pure functions. They raise `LogError` for what cannot work.
+
+The *catalog* lists all logs. Each partition of a log covers a range of key hashes, from `low` to `high`. Its
+*number* is its index in the log, and its *id* is unique in the cluster. A split or a merge *closes* partitions: they
+keep their records, but new records go to their successors.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,10 @@ class LogExistsError(LogError):
 
 
 def find(catalog: Catalog, name: str | LogSpec) -> LogSpec:
-    """Return a log. A `LogSpec` finds its current version, but never a later log of the same name."""
+    """Return the log with this name from the catalog. Raises `NoSuchLogError`.
+
+    Given a `LogSpec`, return the current version of that same log, and never a later log that reuses its name.
+    """
     if isinstance(name, LogSpec):
         log = find(catalog, name.name)
         check_same(log, name)
@@ -44,7 +52,10 @@ def find(catalog: Catalog, name: str | LogSpec) -> LogSpec:
 
 
 def check_same(log: LogSpec, expected: LogSpec) -> None:
-    """Raise `NoSuchLogError` if two logs only share their name."""
+    """Raise `NoSuchLogError` unless both are versions of the same log.
+
+    The id of the first partition identifies a log.
+    """
     if log.partitions[0].id != expected.partitions[0].id:
         raise NoSuchLogError(f"the log {log.name} was removed and created again")
 
@@ -60,12 +71,17 @@ def partition_of(log: LogSpec, number: int) -> Partition:
 
 
 def check(log: LogSpec, members: Sequence[int] | None) -> None:
-    """Refuse settings that contradict each other, or the `members`, if they are given."""
+    """Raise `LogError` if a log's name or settings are invalid.
+
+    If the cluster's voters are given as `members`, also check the replication: the write and read quorums (W, R)
+    must fit the number of copies (N), and there must be enough storage nodes.
+    """
     if not re.match(NAME_PATTERN, str(log.name)):
         raise LogError(
             f"log {log.name!r}: a name must have 1 to 249 letters, digits, '.', '_' or '-'"
         )
     try:
+        # Decoding validates the type and the range of every field.
         msgspec.json.decode(msgspec.json.encode(log), type=LogSpec)
     except (msgspec.ValidationError, UnicodeError) as error:
         raise LogError(f"log {log.name!r}: {error}") from None
@@ -100,7 +116,10 @@ def with_log(catalog: Catalog, log: LogSpec) -> Catalog:
 
 
 def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
-    """Remove a log."""
+    """Return the catalog without a log.
+
+    Its partitions are listed as removed, so that the nodes delete their records.
+    """
     log = find(catalog, name)
     removed = (*catalog.removed, *(partition.id for partition in log.partitions))
     return Catalog(
@@ -109,7 +128,10 @@ def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
 
 
 def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
-    """Give a new log its partitions. Their ids are consecutive, so they are in different groups."""
+    """Return a new log with `count` partitions that divide the key hashes evenly.
+
+    Their ids are consecutive from `first_id`, which spreads them over the Raft groups.
+    """
     if not 1 <= count <= PARTITIONS_MAX:
         raise LogError(f"a log must have 1 to {PARTITIONS_MAX} partitions, not {count}")
     bounds = pairwise(HASHES * index // count for index in range(count + 1))
@@ -122,7 +144,11 @@ def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
 
 
 def grown(log: LogSpec, count: int, first_id: int) -> LogSpec:
-    """Add partitions up to `count`. Unlike after a split, old and new records of a key have no order."""
+    """Return the log with `count` partitions, as when Kafka adds partitions to a topic.
+
+    The key hashes are divided evenly again, and the existing partitions keep their ids. So a key may move to another
+    partition, and unlike after a split, its old and new records have no order.
+    """
     if any(partition.closed for partition in log.partitions):
         raise LogError(f"{log.name} was split or merged before; use: raftdeck dlog split")
     assert count > len(log.partitions)
@@ -132,7 +158,10 @@ def grown(log: LogSpec, count: int, first_id: int) -> LogSpec:
 
 
 def split(log: LogSpec, number: int, *, first_id: int | None = None) -> LogSpec:
-    """Close a partition. Two new ones take half of its keys each. See `merge` for `first_id`."""
+    """Close a partition, and add two new ones that each cover half of its key range.
+
+    Their ids begin at `first_id`, or after the id of the log's last partition.
+    """
     old = partition_of(log, number)
     if old.high - old.low < 2:
         raise LogError(f"partition {number} cannot be split, because it covers only one key hash")
@@ -140,7 +169,10 @@ def split(log: LogSpec, number: int, *, first_id: int | None = None) -> LogSpec:
 
 
 def merge(log: LogSpec, first: int, second: int, *, first_id: int | None = None) -> LogSpec:
-    """Close two partitions. A new one takes their keys, and `first_id`; without that, the next id."""
+    """Close two adjacent partitions, and add one that covers both key ranges.
+
+    Its id is `first_id`, or the one after the id of the log's last partition.
+    """
     left, right = sorted(
         (partition_of(log, number) for number in (first, second)),
         key=lambda partition: partition.low,
@@ -155,18 +187,21 @@ def merge(log: LogSpec, first: int, second: int, *, first_id: int | None = None)
 def _with_successors(
     log: LogSpec, parents: list[Partition], bounds: list[int], first_id: int | None
 ) -> LogSpec:
-    """Close the parents, and add one successor for each range of hashes between the `bounds`."""
+    """Return the log with `parents` closed, and with a new partition for each range of hashes between `bounds`.
+
+    The new ids begin at `first_id`, or after the id of the last partition. Raises `LogError` if a parent is closed.
+    """
     for parent in parents:
         if parent.closed:
             raise LogError(f"partition {log.partitions.index(parent)} was split or merged before")
-    ids = tuple(parent.id for parent in parents)
+    parent_ids = tuple(parent.id for parent in parents)
     old = (
-        replace(partition, closed=True) if partition.id in ids else partition
+        replace(partition, closed=True) if partition.id in parent_ids else partition
         for partition in log.partitions
     )
     first_id = log.partitions[-1].id + 1 if first_id is None else first_id
     new = (
-        Partition(partition_id, *hashes, ids)
+        Partition(partition_id, *hashes, parent_ids)
         for partition_id, hashes in enumerate(pairwise(bounds), first_id)
     )
     return replace(log, partitions=(*old, *new))

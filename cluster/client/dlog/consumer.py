@@ -3,6 +3,9 @@
 with Consumer(cluster.endpoints(), "orders", follow=False) as consumer:
     for entry in consumer:
         print(entry.offset, entry.value)
+
+Each partition has a `Reader`, whose next read runs in the background. A partition's *position* is the offset of the
+next record for the caller. A split or a merge closes partitions (the *parents*), and adds successors for their keys.
 """
 
 from __future__ import annotations
@@ -48,10 +51,10 @@ class Consumer(Closing):
         committed: bool = True,
         timeout: float = TIMEOUT_S,
     ) -> None:
-        """`start` may be the `positions` of an earlier consumer. Raises as `Admin` does.
+        """Open a consumer of `log`, or only of some of its `partitions`. Raises as `Admin` does.
 
-        Without `follow`, it ends at the records that the log has now. Without `committed`, it also gets
-        the records of open and aborted transactions.
+        `start` may be the `positions` of an earlier consumer. If `follow` is false, reading ends at the log's
+        present end. If `committed` is false, the consumer also gets the records of open and aborted transactions.
         """
         check_type("start", start, Iterable, "'earliest', 'latest' or a map of offsets")
         check_type("partitions", partitions, Iterable | None, "a list of numbers")
@@ -96,6 +99,7 @@ class Consumer(Closing):
                     f" {offset}"
                 )
         if self._transactions is not None:
+            # A consumer of committed records ends where the oldest open transaction begins.
             found = self._admin.offsets(self._log, self._numbers(), committed=True)
         return {number: offsets.stop for number, offsets in found.items()}
 
@@ -105,7 +109,8 @@ class Consumer(Closing):
 
     @property
     def has_ended(self) -> bool:
-        """Whether no record will follow."""
+        """Whether the caller has got every record, and no further one will follow."""
+        # While the list of partitions is outdated, a split or a merge may have added some that are unread.
         return not (self._is_outdated or self._unread) and self._finished.issuperset(
             self._numbers()
         )
@@ -132,31 +137,42 @@ class Consumer(Closing):
                 return entries
 
     def wait(self, wait_s: float) -> None:
-        """Do the first half of `poll`. It takes nothing, so another thread may do it."""
+        """Start the reads that are missing, and wait up to `wait_s` until one of them has finished.
+
+        This is the blocking half of `poll`. It consumes no records, so another thread may run it.
+        """
         check_seconds("wait_s", wait_s)
+        # After a partition has ended, reread the log's description to find its successors.
         log = self._admin.log(self._log) if self._is_outdated else None
         with self._lock:
             if log is not None:
                 self._log = log
                 self._is_outdated = False
             unfinished = [number for number in self._numbers() if number not in self._finished]
-            ids = {self._log.partitions[number].id for number in unfinished}
+            unfinished_ids = {self._log.partitions[number].id for number in unfinished}
             for number in unfinished:
-                are_parents_read = ids.isdisjoint(self._log.partitions[number].parents)
+                # A successor waits for its parents, so that the records of each key stay in order.
+                are_parents_read = unfinished_ids.isdisjoint(self._log.partitions[number].parents)
                 if are_parents_read and number not in self._reads:
                     self._read_next(number)
             reads = [] if self._unread else list(self._reads.values())
         wait(reads, min(wait_s, threading.TIMEOUT_MAX), FIRST_COMPLETED)
 
     def take(self) -> list[Entry]:
-        """Do the second half of `poll`, which does not wait."""
+        """Return the records that have already arrived from one partition, and move `positions` past them.
+
+        This is the half of `poll` that does not wait.
+        """
         entries = list(self._unread) or self._decode_next()
         self._unread.clear()
         self._advance_positions()
         return entries
 
     def one_by_one(self) -> Iterator[Entry]:
-        """Do what `take` does. If the caller stops early, the rest stays."""
+        """Yield the records that `take` would return, and move `positions` with each.
+
+        If the caller stops early, the next call gets the remaining records.
+        """
         if not self._unread:
             self._unread += self._decode_next()
         while self._unread:
@@ -173,7 +189,8 @@ class Consumer(Closing):
     def _decode_next(self) -> list[Entry]:
         """Return the records of one finished read, if there is one, and start that partition's next read.
 
-        Raises `GapError`. A trim before the first record of a partition without a position is not an error.
+        Raises `GapError` if records were trimmed or lost, and moves the position past them. But if the partition has
+        no position yet, a trim is not an error: reading simply begins at the first record that is left.
         """
         self._advance_positions()
         with self._lock:
@@ -190,6 +207,7 @@ class Consumer(Closing):
                 raise
             start = self._position(number)
             end = self._readers[number].offset
+            # A consumer that does not follow the log stops at the ends that it noted when it was created.
             if self._ends is not None:
                 end = min(end, self._ends[number])
             self._read_to[number] = end
@@ -210,7 +228,11 @@ class Consumer(Closing):
         return self.positions.get(number, self._begins.get(number, 0))
 
     def _read_next(self, number: int) -> None:
-        """Start the next read of a partition, or mark the partition as finished."""
+        """Start the next read of a partition in the background, or mark the partition as finished.
+
+        It is finished if it was closed and is read completely, or if a consumer that does not follow has reached its
+        end.
+        """
         session = self._admin.session
         if number not in self._readers:
             self._readers[number] = Reader(
@@ -219,7 +241,7 @@ class Consumer(Closing):
         reader = self._readers[number]
         if reader.has_ended or (self._ends is not None and reader.offset >= self._ends[number]):
             self._finished.add(number)
-            if self._ends is None:  # the catalog has the partition's successors
+            if self._ends is None:  # it was split or merged, so `wait` must look up its successors
                 self._is_outdated = True
         else:
             self._reads[number] = session.submit(partial(reader.read, self._admin.deadline()))

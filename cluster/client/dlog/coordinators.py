@@ -5,6 +5,10 @@
 
 A client routes a key by rendezvous hashing. If that coordinator does not answer, it asks the next one.
 Ids of different coordinators are unique, but not ordered. docs/explanation/dlog.md says for which services that is enough.
+
+An id consists of a time, the coordinator's number and a counter. The *time mark* is a stored upper bound on the
+times in a number's ids. A coordinator raises it before it passes it, and the next holder of the number starts at the
+mark.
 """
 
 from __future__ import annotations
@@ -45,9 +49,10 @@ _MARKS: Final = b"/dlog/marks/"
 
 
 class SharedMark:
-    """A time mark in group 0. Of two holders of a number, only one can raise it.
+    """The time mark of one coordinator number, stored in the replicated map.
 
-    The other one can only use up its own window. So uniqueness does not depend on the lease or on clocks.
+    If two coordinators believe that they hold the number, only one can raise the mark. The other can only use up the
+    times that it had reserved before. So ids stay unique even if a lease or a clock fails.
     """
 
     def __init__(self, client: Client, number: int) -> None:
@@ -58,7 +63,11 @@ class SharedMark:
         self.reserved = int(self._value or 0)
 
     def raise_to(self, value: int) -> None:
-        """See `node.dlog.ids.Mark`. Also raises `ClientError`."""
+        """Store `value` as the new mark, by compare-and-set.
+
+        Raises `IdError` if another coordinator has changed the mark, and `ClientError` if the cluster does not
+        answer.
+        """
         if self._client.cas(self._key, self._value, b"%d" % value).code != OutcomeCode.OK:
             raise IdError("another coordinator has taken this coordinator number")
         self._value = b"%d" % value
@@ -71,7 +80,11 @@ def serve(
     leased: Callable[[int], object],
     margin_s: Callable[[], int] = lambda: 0,
 ) -> None:
-    """Be a coordinator until `stop`. `leased` gets each number that it leases. `client` is `Admin.map`."""
+    """Run a coordinator until `stop` is set: lease a coordinator number, and answer requests for ids.
+
+    If the lease is lost or an error occurs, start again with a new lease. `leased` is called with each leased
+    number. `margin_s` returns extra seconds for the lease. `client` is `Admin.map`.
+    """
     store = Store(client, scope=Scope.INTERNAL)
     with (
         temporary_endpoint("raftdeck-ids-") as address,
@@ -92,6 +105,7 @@ def serve(
                 leased(number)
                 while not stop.is_set() and not lost.is_set():
                     if socket.poll(100):
+                        # A request is a count. The answer is the first of that many consecutive ids.
                         *sender, count = socket.recv_multipart()
                         if count.isdigit() and 0 < int(count) <= IDS_MAX:
                             socket.send_multipart([*sender, b"%d" % ids.take(int(count)).start])
@@ -127,7 +141,10 @@ class Ids(Closing):
         self._context.term()
 
     def take(self, key: bytes = b"", count: int = 1) -> range:
-        """Return 1 to 4,096 new ids. Raises `ClientError` if no coordinator answers."""
+        """Return `count` (1 to 4,096) new consecutive ids. `key` decides which coordinator is asked first.
+
+        A coordinator that does not answer is dropped, and the next is asked. Raises `ClientError` if none answers.
+        """
         if not 1 <= count <= IDS_MAX:
             raise ValueError(f"count must be from 1 to {IDS_MAX}")
         # The first attempt may use a recent list of coordinators. The two retries read it again.

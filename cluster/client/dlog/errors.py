@@ -96,7 +96,11 @@ class DataLossError(GapError):
 
 
 def error_of(failure: Failed, partition: int, *, in_doubt: bool = False) -> ClientError:
-    """Return the error for the last failure of a request to a partition, given by its number."""
+    """Convert the last failure of a request into the error for the caller. `partition` is the partition's number.
+
+    A refusal that retries cannot cure becomes `LogRefusedError`, and any other failure a `NoQuorumError`. If an
+    attempt may have taken effect (`in_doubt`), the error is an `IndefiniteError` instead of a definite one.
+    """
     text = f"partition {partition}: {failure}"
     if failure.problem in (*FINAL, Problem.CLOSED, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
         return IndefiniteError(text) if in_doubt else LogRefusedError(text, failure.problem)

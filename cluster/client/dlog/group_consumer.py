@@ -4,6 +4,10 @@ with GroupConsumer(cluster.endpoints(), "orders", "kitchen") as consumer:
     while True:
         cook(consumer.poll())
         consumer.commit()
+
+Each member keeps a leased key in the replicated map. Whenever the members or the partitions change, the group begins
+a new *generation*, in which each member computes its *share* of the partitions. A member may commit offsets only
+while its generation is the newest. A *family* is a set of partitions that splits or merges connect.
 """
 
 from __future__ import annotations
@@ -37,9 +41,13 @@ POLL_S: Final = 0.25
 
 
 def families(log: LogSpec) -> list[list[int]]:
-    """Group the partitions that a split or a merge connects. One member reads them, so keys keep their order."""
+    """Return the partition numbers of a log, grouped so that a split or a merge connects those in each list.
+
+    One member reads a whole family, so that the records of each key keep their order.
+    """
     found: list[list[int]] = []
     for number, partition in enumerate(log.partitions):
+        # Join this partition with every family that contains one of its parents.
         related = [
             family
             for family in found
@@ -69,7 +77,11 @@ class GroupConsumer(Closing):
         session_s: int = 3,
         timeout: float = TIMEOUT_S,
     ) -> None:
-        """`start` counts where the group has no offset. After `session_s`, a dead member loses its share."""
+        """Join `group` as a reader of `log`.
+
+        `start` applies to partitions in which the group has no committed offset. If a member dies, the others take
+        over its partitions after `session_s`.
+        """
         check_type("group", group, str, "a str")
         check_integer("session_s", session_s)
         if start not in ("earliest", "latest", None):  # releases have accepted any value
@@ -111,28 +123,41 @@ class GroupConsumer(Closing):
 
     @property
     def has_ended(self) -> bool:
-        """Whether it has read its share, if it does not `follow`. Beside others, it first waits one session."""
+        """Whether this member has read its whole share. Always false if it `follow`s the log.
+
+        If there are other members, it stays false until one session timeout after joining. One of them may be dead,
+        and its partitions may still fall to this member.
+        """
         is_done = self._consumer.has_ended if self._consumer else not self.partitions
         return is_done and self._is_share_final and not self._follow
 
     def poll(self, wait_s: float = 1.0) -> list[Entry]:
-        """See `Consumer.poll`. After `DivergedError` it continues at the committed offsets."""
+        """Return the next records of this member's share, or [] after `wait_s`.
+
+        Meanwhile follow changes of the group. Raises as `Consumer.poll` does. After `DivergedError`, reading
+        continues at the committed offsets.
+        """
         check_seconds("wait_s", wait_s)
         deadline = monotonic() + wait_s
         while True:
+            # Check the group periodically, and whenever a watch in `_news` reports a change.
             if monotonic() >= self._check_at or any(map(Future.done, self._news.values())):
                 self._check()
             pause = max(0, min(POLL_S, min(deadline, self._check_at) - monotonic()))
             if self._consumer is None or self._consumer.has_ended:
                 wait(self._news.values(), pause, FIRST_COMPLETED)
             elif entries := self._poll(self._consumer, pause):
+                # Remember the generation of the first uncommitted record. A commit must fail if that one is over.
                 self._polled_in = self._polled_in or (self.generation, self._members)
                 return entries
             if self.has_ended or monotonic() >= deadline:
                 return []
 
     def _poll(self, consumer: Consumer, wait_s: float) -> list[Entry]:
-        """Poll the consumer. If a restore has taken back records that it read, rewind."""
+        """Poll the consumer.
+
+        If records that it has read have vanished from the log, go back to the committed offsets.
+        """
         try:
             return consumer.poll(wait_s)
         except DivergedError:  # the positions are void, and must not be committed
@@ -141,7 +166,11 @@ class GroupConsumer(Closing):
 
     @property
     def progress(self) -> Progress:
-        """The offsets after the records that `poll` has returned, with the generation of the first of them."""
+        """What a commit would store: the offsets after the records that `poll` has returned.
+
+        It carries the generation in which the first uncommitted record was polled, so a commit fails after a
+        rebalance.
+        """
         positions = self._consumer.positions if self._consumer else {}
         offsets = {
             self._log.partitions[partition].id: Offset(offset)
@@ -151,15 +180,20 @@ class GroupConsumer(Closing):
         return Progress(self._group, number, offsets, members)
 
     def commit(self, unprocessed: Sequence[Entry] = ()) -> None:
-        """Commit `progress`, but for a rest of the last `poll`. Raises `RebalancedError`, and then rewinds."""
+        """Commit the offsets of the polled records, except for an `unprocessed` rest of the last `poll`.
+
+        If the group has a new generation, go back to the committed offsets and raise `RebalancedError`.
+        """
         for entry in unprocessed:
             check_has("each of unprocessed", entry, "offset", "an Entry from poll")
         progress = self.progress
+        # In reverse order, each partition ends up with the offset of its first unprocessed record.
         rest = {
             self._log.partitions[entry.partition].id: Offset(entry.offset)
             for entry in reversed(unprocessed)
         }
         progress = progress._replace(offsets={**progress.offsets, **rest})
+        # Skip the write if no record was polled and no offset has moved since the last commit.
         if self._polled_in is not None or progress.offsets != self._committed:
             try:
                 self._admin.session.run(self._admin.groups.commit, progress)
@@ -192,9 +226,11 @@ class GroupConsumer(Closing):
         self._check_at = 0.0
         self._await_news()
         number, members, log, sharing = self._agree()
+        # The first partition has another id if the log was removed and created again.
         is_new_log = log.partitions[0].id != self._log.partitions[0].id
         if is_new_log or (number, members) != (self.generation, self._members):
             self._stop_reading()
+            # Deal out the families in turn to the members that read this log.
             share = families(log)[sharing.index(self._name) :: len(sharing)]
             self.partitions = sorted(partition for family in share for partition in family)
             self._log = log
@@ -206,19 +242,24 @@ class GroupConsumer(Closing):
             self._consumer = self._resume()
         if self._consumer is None and self.partitions:  # an open transaction holds the offsets
             self._check_at = monotonic() + POLL_S
-        else:  # a member that was frozen for so long may have lost its share, and has no news yet
+        else:  # check even without news: if this process is paused, it may lose its lease unnoticed
             self._check_at = began + self._session_s / 2
         if not self._is_share_final:
             self._check_at = min(self._check_at, self._joined_at + self._session_s + 1)
 
     def _await_news(self) -> None:
-        """Start the watches that report the next change of the generation, the members or the logs."""
+        """Make sure that two watches run: one on the group's generation and members, and one on the catalog of logs.
+
+        This does not wait for a change. Each watch is a future in `_news` that completes at the next change.
+        """
         if self._news and not any(map(Future.done, self._news.values())):
             return
         session = self._admin.session
         group = self._group
         shared = session.map_of(self._admin.map)
         revision = session.run(shared.revision)
+        # "0" follows "/" in ASCII, so the first range has the key "generation" and all keys below "members/". An
+        # empty end means a single key.
         for keys in (key_of(group, "generation"), key_of(group, "members0")), (CATALOG_KEY, b""):
             if keys not in self._news or self._news[keys].done():
                 self._news[keys] = session.submit(partial(shared.changed, *keys, revision))
@@ -231,12 +272,13 @@ class GroupConsumer(Closing):
         run = self._admin.session.run
         groups = self._admin.groups
         group = self._group
+        # Repeat until this consumer is a member, and the stored generation matches the members and partitions.
         while True:
             standing = self._admin.session.submit(partial(groups.standing, group))
             logs = Catalog(self._admin.logs())  # in the same round trip
             number, generation, members = standing.result()
             log = find(logs, self._log.name)
-            sizes = {
+            partition_counts = {
                 spec.name: len(spec.partitions)
                 for spec in logs.logs
                 if spec.name in members.values()
@@ -245,7 +287,7 @@ class GroupConsumer(Closing):
                 raise LogError(f"Kafka's clients are members of the group {group}; stop them first")
             if self._name not in members:
                 self._join()
-            elif generation == (wanted := Generation(tuple(members), sizes)):
+            elif generation == (wanted := Generation(tuple(members), partition_counts)):
                 sharing = [name for name, log_name in members.items() if log_name == log.name]
                 return number, generation, log, sharing
             else:
@@ -254,6 +296,7 @@ class GroupConsumer(Closing):
     def _join(self) -> None:
         """Register as a new member, with a random name and a new lease."""
         self._lease.close()
+        # Emulated slow hardware delays the renewals, so the lease must last longer there.
         self._session_s = self._given_session_s + 2 * hardware_margin_s(self._admin.endpoints)
         store = Store(self._admin.map, scope=Scope.INTERNAL)
         name = secrets.token_hex(6)
@@ -266,7 +309,11 @@ class GroupConsumer(Closing):
         self._joined_at = monotonic()
 
     def _resume(self) -> Consumer | None:
-        """Create a consumer at the committed offsets. Return None while a transaction or a rebalance may change them."""
+        """Create a consumer of this member's share that starts at the group's committed offsets.
+
+        Return None if the caller must try again later, because an open transaction may still change those offsets,
+        or because the generation is over.
+        """
         admin = self._admin
         log = self._log
         numbers = {log.partitions[number].id: number for number in self.partitions}
@@ -281,6 +328,8 @@ class GroupConsumer(Closing):
             for number in family
         ]
         if self._start == "latest" and never_read:
+            # Start these partitions at their present ends. Commit that at once, or the next member would choose a
+            # later end and skip records.
             ends = {
                 n: span.stop for n, span in admin.offsets(log, never_read, committed=True).items()
             }
@@ -294,7 +343,8 @@ class GroupConsumer(Closing):
                 return None
             start |= ends
         if unread := set(self.partitions) - start.keys():
-            finish_trims(admin, log, unread)  # they were decided before the group existed
+            # Carry out the trims that the archiver has already decided, so that none hits this reader later.
+            finish_trims(admin, log, unread)
         return Consumer(
             admin.endpoints,
             log,

@@ -9,6 +9,10 @@
 
 A member commits only if its generation is still the newest. So a member that was frozen cannot overwrite the
 offsets of its successor.
+
+"Group 0" is the Raft group that holds the replicated map. A consumer group begins a new *generation* (it
+*rebalances*) whenever its members or partitions change. An *epoch* is the stretch of a partition that one sequencer
+has written.
 """
 
 from __future__ import annotations
@@ -71,9 +75,10 @@ class Progress(NamedTuple):
 
     @property
     def guards(self) -> list[Compare]:
-        """Compares that hold while the generation is the newest."""
+        """The conditions for a write to the map that hold only while this generation is the group's newest."""
         key = key_of(self.group, "generation")
         guards = [] if self.generation is None else [Compare(key, "version", "=", self.generation)]
+        # After a restore from a backup, the number can repeat. The random names of the members cannot.
         if self.members is not None:
             guards.append(Compare(key, "value", "=", msgspec.json.encode(self.members)))
         return guards
@@ -92,7 +97,7 @@ class Progress(NamedTuple):
 
 
 def checked(name: str) -> str:
-    """Return the name of a group or a transactional id. Raises `LogError`."""
+    """Return `name` if it is valid for a group or a transactional id. Otherwise raise `LogError`."""
     is_text = name.replace("\t", " ").isprintable()
     if not (is_text and 0 < len(name.encode()) <= NAME_BYTES_MAX):
         raise LogError(
@@ -115,6 +120,8 @@ class Groups:
     async def names(self) -> list[str]:
         """Return the groups that have offsets or members."""
         found = (await self._map.below(_GROUPS)).items()
+        # A key begins with its group's name. `forget` leaves only a generation without members, which does not
+        # count.
         return sorted(
             {unquote(key.partition(b"/")[0]) for key, item in found if item.value != _NOBODY}
         )
@@ -130,19 +137,26 @@ class Groups:
         return (item.version, decoded(item, Generation)) if item else (0, Generation())
 
     async def advance(self, group: str, number: int, following: Generation, *more: Step) -> bool:
-        """Begin generation `number` + 1, unless somebody else was faster."""
+        """Store `following` as the next generation, if `number` is still the newest. Return whether that succeeded.
+
+        The same write clears the group's request for a rebalance, and applies the steps `more`.
+        """
         put = Put(key_of(group, "generation"), msgspec.json.encode(following))
         steps: list[Step] = [put, Delete(REBALANCES + group.encode()), *more]
+        # A `Progress` without offsets only supplies the condition on the generation.
         return await self._map.change(Progress(group, number, {}).guards, steps) > 0
 
     async def force_rebalance(self, group: str, *more: Step) -> int:
         """Make the members of a group join again. Return the generation that ends, or 0 if there are no members.
 
-        The rebalance has happened when `generation` gives a higher number. The same write takes `more` steps.
+        If there are members, the same write also applies the steps `more`. The rebalance has happened when
+        `generation` returns a higher number.
         """
         while members := await self.members(group):
             number, generation = await self.generation(group)
-            if KAFKA in members:  # they may still commit until all have joined
+            if KAFKA in members:
+                # Kafka's clients may commit until all have joined again. So only ask their coordinator to
+                # end the generation.
                 put = Put(REBALANCES + group.encode(), b"%d" % number)
                 if await self._map.change(Progress(group, number, {}).guards, [put, *more]):
                     return number
@@ -164,12 +178,13 @@ class Groups:
         }
 
     async def standing(self, group: str) -> tuple[int, Generation, dict[str, str]]:
-        """Return the results of `generation` and `members`, from one read."""
+        """Return a group's generation number, its generation, and its members with their logs, from one read."""
         key = key_of(group, "generation")
         prefix = key_of(group, "members/")
         number = 0
         generation = Generation()
         members = {}
+        # The key "generation" sorts before "members/", so one range covers both.
         for item in await self._map.between(key, prefix_end(prefix)):
             if item.key == key:
                 number = item.version
@@ -206,8 +221,13 @@ class Groups:
         return found
 
     async def no_new_readers(self) -> list[Compare]:
-        """Return compares that hold until a group gets a new member, or its first offset in a partition."""
+        """Return conditions for a write that fail once a group gets a new member or a first offset in a partition.
+
+        Both events create a key, so the conditions say that no key of any group was created after the present
+        revision. The archiver uses them, so that it does not trim records that a new reader needs.
+        """
         revision = await self._map.revision()
+        # `bounds` alternates between the start and the end of the key ranges to check.
         bounds = [_GROUPS]
         # Every transaction creates a staged key, so these are left out.
         staged = sorted(key_of(group, "staged/") for group in await self.names())
@@ -222,9 +242,10 @@ class Groups:
     async def note_epoch(
         self, partition: int, epoch: int, above: int, offsets: Mapping[str, dict[int, Offset]]
     ) -> None:
-        """Add the epoch to the `offsets` above a checkpoint, and store it, as Kafka's clients do.
+        """Label with `epoch` each group's offset in a partition, if it is beyond `above` and has no epoch yet.
 
-        Then `pull_back` can tell them from equal offsets of later epochs at any time.
+        This updates both `offsets` and the stored keys. If the records beyond `above` are lost, later epochs reuse
+        their offsets. The label lets `pull_back` recognize an offset that refers to the lost records.
         """
         for group, group_offsets in offsets.items():
             old = group_offsets.get(partition)
@@ -238,10 +259,15 @@ class Groups:
     async def pull_back(
         self, report: PartitionReport, offsets: Mapping[str, Mapping[int, Offset]]
     ) -> None:
-        """Move `offsets` that are beyond the end of their epoch back to it. `report` must be newer than they are."""
+        """After a loss of records, move back each group's offset that is beyond a partition's surviving records.
+
+        The group is rebalanced too, so that its members resume at the new offset. `report` must have been taken
+        after `offsets` were read, or a valid offset could seem to be beyond the end.
+        """
         partition = report.now.id
         for group, group_offsets in offsets.items():
             offset, _, epoch = group_offsets.get(partition, Offset(0))
+            # The offset's epoch ends where the next one starts. Without either epoch, use the partition's end.
             end = next(
                 (later.start for later in report.epochs if 0 < epoch < later.number),
                 report.now.released,
@@ -249,6 +275,7 @@ class Groups:
             if offset > end:
                 progress = Progress(group, None, {partition: Offset(end)})
                 if not await self.force_rebalance(group, *progress.puts):
+                    # The group has no members, so `force_rebalance` has written nothing.
                     await self.commit(progress)
 
     async def delete_offsets(self, group: str, partitions: Iterable[int]) -> None:
@@ -258,14 +285,20 @@ class Groups:
         )
 
     async def stagers(self, group: str, partitions: Iterable[int]) -> dict[int, set[int]]:
-        """Return the producers whose open transactions have offsets for some partitions, with those."""
+        """Find the producers whose open transactions would commit offsets of `group` in any of `partitions`.
+
+        Return, by producer id, which of these partitions each one affects.
+        """
         found = await self._map.below(key_of(group, "staged/"))
         wanted = set(partitions)
         staged = {int(key): wanted & decoded(item, set[int]) for key, item in found.items()}
         return {producer: own for producer, own in staged.items() if own}
 
     async def forget(self, group: str) -> None:
-        """Delete the offsets of a group. Its generations continue, so that old members stay fenced."""
+        """Delete a group's offsets and its roster of Kafka's clients, and begin a generation without members.
+
+        The key of the generation stays, so its number keeps rising and old members cannot commit.
+        """
         prefix = key_of(group, "offsets/")
         nobody = Put(key_of(group, "generation"), _NOBODY)
         await self._map.change(

@@ -37,9 +37,10 @@ Subject = Operation | Get | Range | ModelQuery
 
 
 def decoded[T](item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
-    """Decode a JSON value. Raises `LogError`, because any client can write any key.
+    """Decode the JSON value of `item` as `kind`.
 
-    It also refuses a value whose `format` is above `newest`.
+    Raises `LogError` if the value is malformed, which can happen because any client can write any key. Also raises
+    it if the value's `format` version is above `newest`.
     """
     key = item.key.decode(errors="replace")
     try:
@@ -52,12 +53,15 @@ def decoded[T](item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
 
 
 class Map:
-    """All methods are linearizable, and raise `ClientError`."""
+    """The cluster's key-value store, with coroutines as methods. All are linearizable, and raise `ClientError`."""
 
     def __init__(
         self, loop: Loop, submit: Callable[[Subject], Future[Any]], wall_ms: Callable[[], int]
     ) -> None:
-        """`submit` gives a result or a `ClientError`. `wall_ms` is the Unix time of this client."""
+        """`submit` starts an operation, and its future gets the result or a `ClientError`.
+
+        `wall_ms` returns the Unix time.
+        """
         self.loop = loop
         self.wall_ms = wall_ms
         self._submit = submit
@@ -90,7 +94,10 @@ class Map:
         return {item.key[len(prefix) :]: item for item in await self.between(*with_prefix(prefix))}
 
     async def between(self, key: bytes, end: bytes) -> Sequence[KeyValue]:
-        """As `below`, for a range of keys."""
+        """Return the items from `key` up to but not including `end`, all read at one revision.
+
+        If that revision is compacted between two pages, start again. The client must be one for a single Raft group.
+        """
         try:
             return (await read_all(Select(key, end), self._ask)).items
         except RefusedError as error:
@@ -117,10 +124,11 @@ class Map:
         return bool(outcome.code == OutcomeCode.OK)
 
     async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
-        """Do up to 1,024 steps at once, if all compares hold. Return the revision after them, else 0.
+        """Apply up to 1,024 steps atomically if all `compares` hold.
 
-        It needs a client of one group.
+        Return the new revision, or 0 if one does not hold. The client must be one for a single Raft group.
         """
+        # A transaction has at most `OPERATIONS_MAX` steps, so nest the steps in inner transactions.
         parts = [
             Txn(then=steps[start : start + OPERATIONS_MAX])
             for start in range(0, len(steps), OPERATIONS_MAX)
@@ -142,7 +150,10 @@ class _FencedMap(Map):
         self._refusal = refusal
 
     async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
-        """Change the map only while the guard holds. After a failure, test the guard alone to find the cause."""
+        """As `Map.change`, but raise `refusal()` if the guard does not hold.
+
+        After a failure, a second transaction tests the guard alone, to tell it apart from a failure of `compares`.
+        """
         revision = await self._shared.change([self._guard, *compares], steps)
         if not revision and not await self._shared.change([self._guard], []):
             raise self._refusal()

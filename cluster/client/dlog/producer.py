@@ -2,6 +2,10 @@
 
 with Producer(cluster.endpoints(), "orders") as producer:
     partition, offset = producer.send(b"two pizzas", key=b"anna").result()
+
+The producer collects the records of consecutive calls in a *delivery*, up to the size of one batch. A background
+thread (the `Session`) passes each delivery to the `LogWriter` as one *chunk*. A `Receipt` refers to the slices of
+the deliveries that hold the records of one call.
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ class _Delivery:
     @cached_property
     def results(self) -> list[Position | ClientError]:
         """Wait for the chunk, and return the position or the error of each record."""
+        # While Python exits, the background thread is stopped, so waiting would never end.
         if is_finalizing() and not self.future.done():
             return [IndefiniteError(EXITING)] * len(self.chunk.sizes)
         self.future.result()
@@ -74,7 +79,10 @@ class Receipt(NamedTuple):
         return [delivery.future for delivery, _ in self.parts]
 
     def outcomes(self) -> list[Position | ClientError]:
-        """Return the position or the error of each record."""
+        """Wait for the records, and return the position or the error of each.
+
+        The producer's `check` and `flush` do not raise the errors that were returned here.
+        """
         outcomes = [outcome for delivery, own in self.parts for outcome in delivery.results[own]]
         if self.errors:  # the producer need not raise the errors that the caller sees here
             for outcome in outcomes:
@@ -110,9 +118,10 @@ class Producer(Closing):
         idempotent: bool = True,
         allows_reserved: bool = False,
     ) -> None:
-        """Without `idempotent`, retries may repeat and reorder records. Raises as `Admin.log` does.
+        """Open a producer for `log`. Raises as `Admin.log` does.
 
-        It refuses the logs of a view with `LogError`, unless it `allows_reserved` ones.
+        If `idempotent` is false, retries may repeat and reorder records. A log that belongs to a materialized view
+        is refused with `LogError`, unless `allows_reserved` is set.
         """
         check_number("buffer_bytes", buffer_bytes)
         self.acknowledged = 0
@@ -171,6 +180,7 @@ class Producer(Closing):
             self._require_partition(partition)
         parts = []
         start = 0
+        # `ends[i]` is the total size of the first i records.
         ends = [0, *accumulate(sizes)]
         with self._changed:
             while not self.has_room:
@@ -183,6 +193,7 @@ class Producer(Closing):
                 chunk = delivery.chunk
                 size = ends[stop] - ends[start]
                 parts.append((delivery, slice(len(chunk.sizes), len(chunk.sizes) + stop - start)))
+                # Keep the writer from cutting a chunk in which several records come from one call.
                 if stop - start > 1:
                     chunk.is_divisible = False
                 chunk.records += records[start:stop]
@@ -193,26 +204,40 @@ class Producer(Closing):
         return Receipt(parts, self._errors)
 
     def _require_partition(self, partition: int) -> None:
-        """Raise `LogError` unless the partition exists. For an unknown one, reread the catalog: a split may have made it."""
+        """Raise `LogError` unless the log has a partition with this number.
+
+        If the number is unknown, first reread the log's description, because a split or a merge may have added it.
+        """
         check_integer("partition", partition)
         writer = self.writer
 
         async def learn(log: LogSpec) -> None:
+            """Give the writer the newer list of partitions.
+
+            This is a coroutine so that it runs on the writer's thread.
+            """
             if len(log.partitions) > len(writer.log.partitions):
+                # No records are handed back; the call only makes the writer adopt `log`.
                 writer.take_back([], log)
 
         if partition >= len(writer.log.partitions):
             log = self._admin.log(writer.log.name)
+            # Ignore a different log that was created with the same name.
             if log.partitions[0].id == writer.log.partitions[0].id:
                 self._admin.session.submit(lambda: learn(log)).result()
         partition_of(writer.log, partition)
 
     def _delivery_for(self, size: int, partition: int | None) -> _Delivery:
-        """Return a delivery with room for `size` bytes: the one that is still gathering, or a new one. Hold the lock."""
+        """Return a delivery with room for `size` more bytes: the partition's open one, or else a new one.
+
+        A new delivery is scheduled for sending at once, and stays open until that begins. The caller holds the lock.
+        """
         known = self._gathering.get(partition)
         if known is not None and known.size + size <= BATCH_BYTES:
             return known
-        if partition is None or None in self._gathering:  # both may end up in one partition
+        # Records that are routed by key (None) can go to any partition. Close the open deliveries, so that a
+        # later record cannot join an older delivery and overtake this one.
+        if partition is None or None in self._gathering:
             self._gathering.clear()
         delivery = _Delivery(self._admin.deadline(), partition)
         delivery.future = self._admin.session.submit(lambda: self._deliver(delivery))
@@ -222,6 +247,7 @@ class Producer(Closing):
 
     async def _deliver(self, delivery: _Delivery) -> None:
         """Write a delivery on the session's thread. Then count its outcomes, and free its room in the buffer."""
+        # Close the open deliveries, so that no caller adds records to this one while it is written.
         with self._changed:
             self._gathering.clear()
         try:
@@ -240,7 +266,10 @@ class Producer(Closing):
                 self._changed.notify_all()
 
     def check(self) -> None:
-        """Raise an error that no receipt has shown, if there is one. An indefinite one comes first."""
+        """If records have failed with errors that no receipt has returned, raise one and forget the others.
+
+        An indefinite error is preferred, because the caller must know that a record may have been written.
+        """
         with self._changed:
             errors = sorted(self._errors, key=lambda error: isinstance(error, DefiniteError))
             self._errors.clear()
@@ -248,7 +277,11 @@ class Producer(Closing):
             raise errors[0]
 
     def flush(self) -> None:
-        """Wait for all records that were sent before. Then `check`."""
+        """Wait for all records that were sent before.
+
+        Then raise an error that no receipt has returned, as `check` does.
+        """
+        # While Python exits, the background thread is stopped, so report what is known without waiting.
         if is_finalizing():
             if self._pending:
                 raise IndefiniteError(f"{EXITING}; some records are not acknowledged")
@@ -271,6 +304,7 @@ class Producer(Closing):
     def abandon(self) -> None:
         """Close the connections at once. Pending records fail with `IndefiniteError`."""
         self._admin.close()
+        # While Python exits, a stopped thread may hold the lock for ever.
         if is_finalizing():
             return
         with self._changed:
@@ -287,7 +321,10 @@ class Producer(Closing):
 
 
 def _sizes_of(records: list[Record]) -> list[int]:
-    """Check records here, because the sequencer would refuse a whole batch. Return their sizes."""
+    """Validate records, and return the size with which each counts towards a batch. Raises TypeError or `LogError`.
+
+    The producer checks them itself, because a node would refuse the whole batch for one bad record.
+    """
     sizes = []
     for record in records:
         try:
@@ -296,12 +333,14 @@ def _sizes_of(records: list[Record]) -> list[int]:
         except AttributeError:
             raise wrong_type("each of the records", "a Record", record) from None
         is_plain = type(value) is bytes and (key is None or type(key) is bytes)
+        # Fast path: a record with only a key and a value needs no trial encoding.
         if is_plain and record.headers == () and record.time_ms is record.schema is _ZERO:
             sizes.append(RECORD_OVERHEAD_BYTES + len(value or b"") + len(key or b""))
             continue
         try:
             if not {type(value), type(key)} <= {bytes, type(None)}:
                 raise TypeError("key and value must be bytes or None")
+            # Encoding and decoding the record validates its other fields.
             packed = pack([record])
             unpack_records(packed)
             if record.time_ms < 0:

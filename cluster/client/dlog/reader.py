@@ -1,8 +1,12 @@
-"""The consumer of one partition, without I/O: locate the epoch, survey the copies, fetch them.
+"""Reads one partition, without I/O of its own.
 
-A reader of committed records stays below the last stable offset. There, every transaction has ended. The
-reader looks ahead in the heads until it has seen that end, and does not fetch the batches of an aborted one.
-So no node keeps a list of aborted ranges.
+A read has three steps. The reader *locates* its offset: it asks for the partition's bounds (a `Place`) and for the
+*epoch* that holds the offset, which is the stretch that one sequencer wrote. It *surveys* the nodes for the *heads*
+(headers) of the batches that they store. Then it *fetches* the batches. Offsets below `released` are readable.
+
+A transaction ends with a *marker*, a batch that says commit or abort. A reader of committed records stays below the
+last stable offset, where every transaction has ended. It looks ahead in the heads until it has seen the marker, and
+does not fetch the batches of an aborted transaction. So no node keeps a list of aborted ranges.
 """
 
 from __future__ import annotations
@@ -52,9 +56,11 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
-    """Decode a batch from an offset on. Compaction may have removed some records."""
+    """Decode the records of a batch from the offset `start` on, without those that compaction has removed."""
     head = batch.head
     appended_ms = batch.head.totals.appended_ms
+    # A record's stored time 0 means that it has none, so it gets the time of the append. A negative time
+    # (`TIME_ZERO`) stands for the real Unix time 0.
     return [
         Entry(
             partition,
@@ -62,7 +68,7 @@ def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
             head.epoch,
             record.value,
             record.key,
-            0 if record.time_ms < 0 else record.time_ms or appended_ms,  # see `TIME_ZERO`
+            0 if record.time_ms < 0 else record.time_ms or appended_ms,
             record.headers,
             record.schema,
         )
@@ -72,7 +78,11 @@ def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
 
 
 class _Ahead:
-    """The batches that a reader has found, in order, and which of them it skips."""
+    """The batches that a reader has found but not fetched yet, in order.
+
+    A batch is *undecided* until the end of its transaction is found. It is *skipped* if its transaction was aborted,
+    or if it is a marker that the reader does not want. All others are *wanted*.
+    """
 
     def __init__(self, *, committed: bool, markers: bool) -> None:
         self.batches: deque[Found] = deque()
@@ -112,6 +122,7 @@ class _Ahead:
                 bool(earlier) and earlier[0].origin.transaction == origin.transaction
             )
             if origin.marker or not is_same_transaction:
+                # The producer's open transaction ends here. Skip its batches unless this is its commit marker.
                 offsets = {sent.offset for sent in self._open.pop(origin.producer, ())}
                 self._undecided -= offsets
                 if not (is_same_transaction and origin.marker == "commit"):
@@ -121,7 +132,7 @@ class _Ahead:
                 self._undecided.add(head.offset)
 
     def wanted(self) -> list[Found]:
-        """Return the next batches to fetch: those of one epoch, up to the first undecided one."""
+        """Return the next batches to fetch. They end before the first undecided batch or the next epoch."""
         epoch = self.batches[0].head.epoch
         decided = takewhile(
             lambda found: found.head.epoch == epoch and found.head.offset not in self._undecided,
@@ -130,7 +141,10 @@ class _Ahead:
         return [found for found in decided if found.head.offset not in self._skipped]
 
     def drop(self, count: int, end: int) -> int:
-        """Drop `count` wanted batches, and the skipped ones around them. Return the offset after them."""
+        """Remove the first `count` wanted batches, which were fetched, and the skipped ones before and after them.
+
+        Return the offset after the last removed batch, or `end` if none was removed.
+        """
         while self.batches and (count or self.batches[0].head.offset in self._skipped):
             head = self.batches.popleft().head
             if head.offset not in self._skipped:
@@ -153,9 +167,10 @@ class Reader:
         *,
         markers: bool = False,
     ) -> None:
-        """With `transactions`, it reads only committed records. It also ends abandoned transactions.
+        """Prepare to read the partition `number` of `log` from `offset` on.
 
-        With `markers`, it also returns the batches that end transactions.
+        With `transactions`, the reader returns only committed records, and ends abandoned transactions that block
+        it. With `markers`, it also returns the batches that end transactions.
         """
         self.offset = offset
         self.has_ended = False
@@ -180,9 +195,11 @@ class Reader:
         """The identity of a later epoch that is known to follow `_last_read`."""
 
     async def read(self, deadline: int) -> list[Batch]:
-        """Return the next batches; none if none comes for a while. The first may begin before `offset`.
+        """Return the next batches, or [] if none arrives soon or all are skipped.
 
-        Raises `GapError`, and moves behind the gap. Raises another `ClientError`, and stays.
+        The first may begin before `offset`. Failures are retried with growing timeouts until `deadline`. If records
+        were trimmed or lost, move past them and raise `GapError`. After any other `ClientError`, the offset stays as
+        it was.
         """
         timeouts = growing_timeouts(500 * MS)
         while True:
@@ -202,6 +219,7 @@ class Reader:
                         self._last_read = epoch, batches[-1].head.end - 1
                     return batches
                 trouble = "the node that stores the record does not answer"
+            # Forget the batches that were found, so that the next attempt surveys the nodes again.
             self._move_to(self.offset)
             if self._loop.now >= deadline:
                 raise NoQuorumDefiniteError(
@@ -210,18 +228,22 @@ class Reader:
             await self._loop.sleep(timeout // 32)
 
     async def _fetch(self, wanted: list[Found], timeout: int, deadline: int) -> list[Batch]:
-        """Fetch a window of batches, or one that is larger. After a slow fetch, the next one gets more time."""
+        """Fetch the first of the `wanted` batches: as many as fit into the byte window, but at least one.
+
+        Return those that arrived. The window adapts to the measured speed, and starts over if nothing arrived.
+        """
         window = self._window
         began = self._loop.now
-        sizes = list(accumulate(found.head.size for found in wanted))
-        count = max(1, sum(size <= window.size for size in sizes))
-        slowest_ns = LATE_NS * sizes[count - 1] // PAYLOAD_BYTES_MAX
-        # Allow twice the time of the last fetch, within the slowest possible link and the deadline.
+        running_sizes = list(accumulate(found.head.size for found in wanted))
+        count = max(1, sum(size <= window.size for size in running_sizes))
+        slowest_ns = LATE_NS * running_sizes[count - 1] // PAYLOAD_BYTES_MAX
+        # Extend the timeout by twice the duration of the last fetch, but by no more than these bytes need on
+        # the slowest link, and not beyond the deadline.
         timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began
         if batches:
-            size = sizes[len(batches) - 1]
+            size = running_sizes[len(batches) - 1]
             window.measure(size, size, self._fetch_ns, self._loop.now)
         else:
             window.restart()
@@ -233,7 +255,10 @@ class Reader:
         self._ahead = _Ahead(committed=self._committed, markers=self._markers)
 
     async def _has_news(self, deadline: int) -> bool:
-        """Wait briefly for a readable record, and tell whether there is one. Try to end a transaction that blocks it."""
+        """Wait briefly for a readable record at the reader's offset, and tell whether there is one.
+
+        Update `has_ended`. If an open transaction blocks the reader, try to end it, in case its producer has died.
+        """
         place = await self._locate(self.offset, deadline, committed=self._committed)
         if self._transactions and place.oldest and self.offset >= place.stable:
             await self._transactions.settle(self._id, place.oldest)
@@ -242,9 +267,11 @@ class Reader:
         return self.offset < place.released
 
     async def _locate(self, offset: int | None, deadline: int, *, committed: bool = False) -> Place:
-        """Ask for the partition's bounds and the epoch of an offset, until the partition has reached that offset.
+        """Return the partition's bounds and the epoch of `offset`. With None, only the sequencer answers.
 
-        Raises `TrimmedError` if the reader is before the start, and `BehindEndError` if it is beyond the end.
+        Retry while the reported end is below the offset, because the answer may be outdated. Raises `BehindEndError`
+        if the end really is lower. If the reader's own offset was trimmed, move to the start and raise
+        `TrimmedError`.
         """
         while True:
             place = await self._router.locate(self._id, offset, deadline, committed=committed)
@@ -261,9 +288,9 @@ class Reader:
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
 
     async def _ends_before(self, offset: int, place: Place) -> bool:
-        """Tell whether a confirmed sequencer reports an end below `offset`.
+        """Tell whether the partition ends below `offset`, according to a sequencer that proves it is not deposed.
 
-        The reader must then fail. If it waited for the partition to grow, it would silently skip the new records.
+        If so, the reader must fail. If it waited for the partition to grow, it would silently skip the new records.
         """
         if not place.sequencer:
             return False
@@ -271,9 +298,10 @@ class Reader:
         return isinstance(ends, Ends) and ends.released < offset
 
     async def _check_history(self, place: Place, deadline: int) -> None:
-        """Raise `DivergedError` if the last record that was read is no longer in its epoch.
+        """Raise `DivergedError` if the record that was read last has vanished, as after a restore from a backup.
 
-        A restore always begins a new epoch. So the reader asks only once for each epoch.
+        Such a loss always begins a new epoch. So when `place` shows an epoch that the reader has not checked yet, it
+        asks which epoch holds that record's offset now. It must be the same one, unless the record was trimmed.
         """
         if self._last_read is None or place.epoch is None:
             return
@@ -282,16 +310,19 @@ class Reader:
         if found.identity in (epoch.identity, self._trusted):
             return
         while True:
-            there = await self._router.locate(self._id, offset, deadline)
-            if isinstance(there, Failed):
-                raise error_of(there, self._number)
-            if offset < there.released or (there.epoch and there.epoch.number >= epoch.number):
+            located = await self._router.locate(self._id, offset, deadline)
+            if isinstance(located, Failed):
+                raise error_of(located, self._number)
+            # Accept the answer if it covers the offset, or comes from an epoch at least as new as ours.
+            if offset < located.released or (
+                located.epoch and located.epoch.number >= epoch.number
+            ):
                 break
             if self._loop.now >= deadline:
-                raise BehindEndError(f"partition {self._number} ends at offset {there.released}")
+                raise BehindEndError(f"partition {self._number} ends at offset {located.released}")
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
-        is_same_epoch = there.epoch is not None and there.epoch.identity == epoch.identity
-        if offset >= there.start and not is_same_epoch:
+        is_same_epoch = located.epoch is not None and located.epoch.identity == epoch.identity
+        if offset >= located.start and not is_same_epoch:
             raise DivergedError(
                 f"partition {self._number} no longer has the record that this consumer read at offset"
                 f" {offset}: the cluster was restored, or a loss was accepted; create a new consumer"
@@ -305,20 +336,23 @@ class Reader:
         return kind(self._number, start, end)
 
     async def _find_batches(self, timeout: int, deadline: int) -> str:
-        """Ask the nodes for the heads of the next batches. Return "" if some are readable, else the reason.
+        """Ask the nodes for the heads of the next batches, and add those with enough copies to `_ahead`.
 
-        Raises `GapError` if all nodes have answered, and none has the next batch.
+        Return "" if there are any, and otherwise the reason as text. If all nodes have answered and none has the
+        next batch, move past the gap and raise `GapError`.
         """
         start = self._ahead.batches[-1].end if self._ahead.batches else self.offset
         place = self.place if start == self.offset else await self._locate(start, deadline)
         assert place is not None
         if start == place.released:
+            # The look-ahead has reached the partition's end, and the first batch is still undecided.
             return "the end of its transaction cannot be found"
         epoch = place.epoch
         assert epoch is not None, "every released offset is in an epoch"
         span = Describe(self._id, epoch.number, start, epoch.limit(place.released))
         nodes = {*place.members, *self._router.nodes()}
         needed = min(self._copies, len(place.members))
+        # `stretch` lists the batches that were found and the gaps between them, in the order of their offsets.
         stretch, answered = await copies.survey(self._loop, nodes, span, timeout, needed)
         readable = [
             *takewhile(
@@ -334,7 +368,7 @@ class Reader:
         if isinstance(gap, Gap):
             if gap.start < gap.trimmed_to:
                 raise self._skip(TrimmedError, gap.trimmed_to)
-            # After a restart, only the sequencer knows of a trim.
+            # After a restart, only the sequencer knows of a trim. This raises `TrimmedError` if there was one.
             await self._locate(None, deadline)
             # The gap may have had the marker of the records before it. So they count as lost too.
             raise self._skip(DataLossError, gap.end)

@@ -6,6 +6,9 @@ A log belongs to a view if the view's key has its id. So no name is reserved, an
     the results      take no records; they may be trimmed or expire, unless they are the current rows of groups
     both             can be removed only with the view, or after the view has lost one of its logs
     the source       of an SQL view or of an archive cannot become compacted
+
+A *view* is a computation over logs that raftdeck keeps up to date. It owns two logs: its *results*, named like the
+view, and its *state*, with the suffix ".state". An *archive* is a long-term copy of a log.
 """
 
 from __future__ import annotations
@@ -45,46 +48,54 @@ def may_be_reserved(name: str, names: Container[str]) -> bool:
 
 
 class Guard:
-    """The methods raise `ReservedLogError` for a harmful change, and another `ClientError` without a quorum."""
+    """Checks changes of logs against the views and archives that depend on them.
+
+    The methods raise `ReservedLogError` for a harmful change, and another `ClientError` without a quorum.
+    """
 
     def __init__(self, client: Client) -> None:
         """`client` is `Admin.map`."""
         self._client = client
 
     def check_write(self, log: LogSpec, names: Container[str]) -> None:
-        """Check a producer of a log. `names` are those of all logs."""
+        """Refuse a producer for a log that belongs to a view. `names` has the names of all logs."""
         if may_be_reserved(log.name, names) and (view := self._owner(log)):
             raise _refusal(log, view, "only the view writes to it")
 
     def check_trim(self, log: LogSpec) -> None:
-        """Check a trim."""
+        """Refuse to trim a log whose old records a view still needs: its state, or its compacted results."""
         if log.compact or log.name.endswith(STATE_SUFFIX):
             view = self._owner(log)
             if view and _needs_old_records(view, log):
                 raise _refusal(log, view, "it cannot be trimmed")
 
     def check_removal(self, log: LogSpec, catalog: Catalog) -> None:
-        """Check the removal of a log."""
+        """Refuse to remove a log that belongs to a view, unless the view has already lost one of its logs."""
         if may_be_reserved(log.name, {other.name for other in catalog.logs}):
             view = self._owner(log)
             if view and {other.partitions[0].id for other in catalog.logs}.issuperset(view.ids):
                 raise _refusal(log, view, "it cannot be removed alone")
 
     def check_change(self, old: LogSpec, new: LogSpec) -> None:
-        """Check new settings. Retention can always be switched off."""
+        """Refuse a change of a log's settings from `old` to `new` if it would damage a view or an archive.
+
+        That can be a change of compaction, a new retention limit, or more partitions. Retention can always be
+        switched off.
+        """
         if new.compact and not old.compact:
             self._check_readers(old)
         limits = new.retain_s, new.retain_bytes
-        expires = any(limits) and limits != (old.retain_s, old.retain_bytes)
+        has_new_retention = any(limits) and limits != (old.retain_s, old.retain_bytes)
         is_divided = new.partitions != old.partitions
-        if not (expires or is_divided or new.compact != old.compact):
+        if not (has_new_retention or is_divided or new.compact != old.compact):
             return
         if (view := self._owner(old)) is None:
             return
         if new.compact != old.compact:
             raise _refusal(old, view, "its compaction cannot be changed")
-        if expires and _needs_old_records(view, old):
+        if has_new_retention and _needs_old_records(view, old):
             raise _refusal(old, view, "it cannot have a retention")
+        # Of a view's two logs, the one without the view's name is its state.
         if is_divided and old.name != view.name:
             raise _refusal(old, view, "it must have one partition")
 
@@ -92,6 +103,7 @@ class Guard:
         """Refuse to compact a log that a SQL view reads, or that has an archive."""
         log_id = log.partitions[0].id
         views = self._key(b"views/")
+        # A view's first two ids are its own logs, and the rest are the logs that it reads.
         for item in self._client.scan(Range(views, prefix_end(views))):
             if (view := _decoded(item)) and view.kind == "sql" and log_id in view.ids[2:]:
                 raise ReservedLogError(
@@ -105,8 +117,10 @@ class Guard:
 
     def _owner(self, log: LogSpec) -> _View | None:
         """Return the view whose result or state this log stores, if there is one."""
+        # The log may be the state of the view without the suffix, or the results of a view with its full name.
         for name in dict.fromkeys((log.name.removesuffix(STATE_SUFFIX), log.name)):
             view = _decoded(self._client.get(self._key(b"views/" + name.encode())).item)
+            # A view's first two ids are its own logs. Comparing ids rules out a later log of the same name.
             if view and log.partitions[0].id in view.ids[:2]:
                 return view
         return None

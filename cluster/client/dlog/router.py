@@ -21,7 +21,7 @@ _SAYS_LITTLE: Final = (Problem.SILENT, Problem.UNREACHABLE, Problem.NOT_SEQUENCE
 
 
 class Router:
-    """The sequencers, as far as one client knows them. Partitions are given by their ids."""
+    """Remembers each partition's sequencer, the node that assigns its offsets. Partitions are given by their ids."""
 
     def __init__(self, loop: Loop, nodes: Callable[[], Collection[int]]) -> None:
         self.loop = loop
@@ -39,7 +39,11 @@ class Router:
         committed: bool = False,
         is_producer: bool = False,
     ) -> Place | Failed:
-        """Return a partition's bounds and the epoch of an offset. The nodes wait briefly for that offset."""
+        """Ask for a partition's bounds, and for the epoch (one sequencer's stretch of the log) that holds `offset`.
+
+        If the offset is not written yet, the node waits briefly for it. With `committed`, it waits until no open
+        transaction precedes the offset. `is_producer` says that the caller will read no records.
+        """
         wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
         reply = await self.ask(Locate(partition, offset, wait_ms, committed, is_producer), deadline)
         assert isinstance(reply, Place | Failed)
@@ -61,6 +65,7 @@ class Router:
             replies = await self.loop.ask_all(nodes, request, timeout, _is_decided)
             for node, reply in replies.items():
                 if not isinstance(reply, Failed):
+                    # Other nodes can answer with a `Place` too. Remember the node only if it is the sequencer.
                     if not isinstance(reply, Place) or reply.sequencer:
                         self.sequencers[partition] = node
                     return reply
@@ -77,6 +82,7 @@ class Router:
         """Forget a sequencer that has failed a request, and follow its redirect if it gave one."""
         if self.sequencers.get(partition) == node:
             del self.sequencers[partition]
+            # After NOT_READY no sequencer is ready yet, so the next attempt asks all nodes.
             if failure.leader and failure.problem is not Problem.NOT_READY:
                 self.sequencers[partition] = failure.leader
 

@@ -43,7 +43,11 @@ _CONNECT_NS: Final = 20 * MS
 
 
 class Session:
-    """Any thread may call `submit` and `close`. `router` belongs to the session's thread."""
+    """Runs coroutines on a background thread, and carries their requests to the nodes.
+
+    The coroutines use the small event loop of `node.dlog.loop`, not asyncio. Any thread may call `submit` and
+    `close`. Only the session's thread may use `router`.
+    """
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._cluster_id = endpoints.cluster_id
@@ -59,7 +63,10 @@ class Session:
         self._thread.start()
 
     def submit[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
-        """Run a coroutine of `node.dlog.loop`. It cannot be cancelled. Raises DefiniteError after `close`."""
+        """Start the coroutine `work()` on the session's thread, and return a future of its result.
+
+        The future cannot be cancelled. Raises DefiniteError after `close`, in a forked child, or while Python exits.
+        """
         if is_finalizing():
             raise DefiniteError(EXITING)
         future: Future[T] = Future()
@@ -84,17 +91,21 @@ class Session:
         return future
 
     def map_of(self, client: Client, *, copy_of: int | None = None) -> Map:
-        """Let the coroutines of this session use a client of the replicated map, also for raftdeck's own keys.
+        """Wrap a key-value `client` as a `Map` that the session's coroutines can await.
 
-        With `copy_of`, the map only reads, and only what that node has applied.
+        It may change raftdeck's own keys. If `copy_of` names a node, the map is only for reads, and these return
+        what that node has applied.
         """
         client = client.allowing_reserved()
         mode = None if copy_of is None else LOCAL
 
         def submit(subject: Subject) -> LoopFuture[Any]:
+            """Start an operation on the client, and return a future of the session's loop for its result or error."""
             outcome: LoopFuture[Any] = LoopFuture()
 
             def answered(future: ClientFuture[Any]) -> None:
+                """Pass the outcome from the client's thread to the session's thread, which alone may set `outcome`."""
+
                 async def hand_over() -> None:
                     outcome.set(future.exception() or future.result())
 
@@ -115,6 +126,7 @@ class Session:
     def close(self) -> None:
         """End the thread. Unfinished work fails with IndefiniteError."""
         self._closed = True
+        # The thread does not run while Python exits, and does not exist in a forked child.
         if not is_finalizing() and os.getpid() == self._pid:
             self._connections.wake()
             self._thread.join()
@@ -144,6 +156,7 @@ class Session:
             while frames := receive_parts(connections.sockets[node]):
                 self._receive(node, split_reply(frames[0]))
         now = monotonic_ns()
+        # Check periodically for changed members. A node that has left counts as a lost connection.
         if now >= connections.members_at:
             lost += connections.follow_members(now) or ()
             loop.allowance_ns = connections.allowance_ns
@@ -154,7 +167,10 @@ class Session:
         loop.run(now)
 
     def _receive(self, node: int, parts: Sequence[Buffer]) -> None:
-        """Pass a node's reply to the loop. A refusal of the connection becomes a `Failed` reply."""
+        """Decode a node's reply, and pass it to the coroutine that waits for the request with its number.
+
+        If the request was refused before it reached the log service, the coroutine gets a `Failed` reply.
+        """
         if len(parts) == 2:  # a message of the distributed log, and its payload
             number, reply = messages.decode(*parts)
             assert isinstance(reply, Reply)
@@ -166,6 +182,7 @@ class Session:
             elif number:
                 self._loop.receive(node, number, Failed(Problem.UNREACHABLE))
             else:
+                # UNREACHABLE without a request number: a relaying node has lost its connection to `node`.
                 self._loop.lost(node)
 
     def _send(self, node: int, number: int, request: Request) -> None:

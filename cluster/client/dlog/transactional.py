@@ -9,6 +9,9 @@ also delay the write of "done" by a second, so that the beginning of the produce
 
 A transaction that has been open for 0.1 s could span a restore. Before it commits, the
 producer asks each partition whether it still has the last batch, which costs a round trip and at most one more write.
+
+A *restore* starts the cluster from an older copy of its data, which can remove a part of an open transaction. The
+producer's *epoch* rises whenever a producer takes its name, and the cluster *fences* (refuses) older epochs.
 """
 
 from __future__ import annotations
@@ -53,9 +56,10 @@ class TransactionalProducer(Closing):
         timeout: float = TIMEOUT_S,
         allows_reserved: bool = False,
     ) -> None:
-        """A transaction is aborted after `expire_s`. If the producer dies, consumers wait so long.
+        """Take the transactional id `name`.
 
-        `allows_reserved` is as in `Producer`.
+        A transaction that is still open after `expire_s` is aborted, so a dead producer blocks consumers for at most
+        that long. `allows_reserved` is as in `Producer`.
         """
         check_type("name", name, str, "a str")
         check_seconds("expire_s", expire_s)
@@ -89,6 +93,7 @@ class TransactionalProducer(Closing):
         """
         if consumer is not None:
             check_has("consumer", consumer, "note_commit", "a GroupConsumer")
+        # `_number` is the number of the open transaction, or 0.
         if self._number:
             raise LogError("a transaction is already open")
         began_s = monotonic()
@@ -126,7 +131,10 @@ class TransactionalProducer(Closing):
     def send_many(
         self, log: str | LogSpec, records: Iterable[Record], partition: int | None = None
     ) -> Receipt:
-        """See `Producer.send_many`. Raises `LogError` outside of a transaction."""
+        """Send records to `log` as part of the open transaction. Raises `LogError` if none is open.
+
+        Otherwise it works as `Producer.send_many`. The first use of a log creates a `Producer` for it.
+        """
         check_type("log", log, str | LogSpec, "a name or a LogSpec")
         if not self._number:
             raise LogError("no transaction is open; use: with producer.transaction()")
@@ -142,6 +150,7 @@ class TransactionalProducer(Closing):
         records = list(records)
         if isinstance(log, LogSpec):
             check_same(producer.writer.log, log)
+        # Label the batches with this producer's id and epoch, and with the open transaction.
         producer.writer.producer, producer.writer.epoch = self._holder
         producer.writer.transaction = self._number
         receipt = producer.send_many(records, partition)
@@ -156,19 +165,25 @@ class TransactionalProducer(Closing):
                     self._transactions.start, self._name, self._expire_ms, self._holder.epoch
                 )
                 self._has_failed = False
+            # Forget which partitions the previous transaction wrote to.
             for producer in self._producers.values():
                 producer.writer.used.clear()
                 producer.writer.written.clear()
             self._number = self._extend()
 
     def _prepare(self, consumer: GroupConsumer | None, began_s: float) -> Collection[int]:
-        """Make sure that the cluster has all of the transaction. Return the partitions that it was asked about."""
+        """Before a commit, wait for all acknowledgements, and add the consumer's offsets to the transaction.
+
+        If the transaction is old enough to span a restore, also ask each partition whether it still has the records.
+        Return the ids of the partitions that were asked.
+        """
         with _aborting():
             try:
                 for producer in self._producers.values():
                     producer.flush()
             except ClientError:
-                self._extend()  # it may know the cause
+                # If the producer was fenced or the transaction has expired, this raises that clearer error.
+                self._extend()
                 raise
             if sum(producer.acknowledged for producer in self._producers.values()) != self._sent:
                 raise AbortedError("a record of the transaction has failed")
@@ -177,7 +192,7 @@ class TransactionalProducer(Closing):
                 for producer in self._producers.values():
                     written |= producer.writer.written
             if written or consumer is not None:
-                # If a restore follows the confirmation, the decision finds that this write is missing.
+                # Store this before the confirmation. A later restore then undoes it too, and the commit notices.
                 self._extend(None if consumer is None else consumer.progress, written)
             if written:
                 self._run(self._transactions.confirm, self._holder, self._number, written)
@@ -189,7 +204,11 @@ class TransactionalProducer(Closing):
         return self._run(extend, self._holder, partitions, progress, number=self._number)
 
     def _end(self, outcome: Marker, added: Collection[int] = (), group: str | None = None) -> None:
-        """Commit or abort in all partitions that were used. `added` and `group` must already be in the transaction."""
+        """Commit or abort the transaction in all partitions to which it has written.
+
+        `added` and `group` are the partitions and the consumer group that `_prepare` has stored in the transaction.
+        If a restore has removed them, the transaction is aborted instead.
+        """
         used = [
             partition
             for producer in self._producers.values()
@@ -214,7 +233,11 @@ class TransactionalProducer(Closing):
 
 @contextlib.contextmanager
 def _aborting() -> Iterator[None]:
-    """Turn failures into `AbortedError`. Before the decision they are definite: nobody will commit the transaction."""
+    """Turn a client error in the block into `AbortedError`, except for `FencedError` and `LogError`.
+
+    Before the commit is requested, even an indefinite failure is definite, because nobody will commit the
+    transaction.
+    """
     try:
         yield
     except AbortedError, FencedError, LogError:

@@ -20,6 +20,11 @@ Clocks decide when a transaction expires. Epochs and transaction numbers also ju
 cluster that was restored from a copy does not give out the numbers of its lost future again. Both rise
 whatever the clock says, so no clock decides whether a transaction is atomic. Epochs count whole seconds and
 can run ahead of the clock, so a restore may still repeat one. Then `State.owner` tells its holders apart.
+
+*Terms.* Each transactional id has one key with its `State`. The *holder* is the producer that has the id. Its
+*epoch* rises when the id is taken again, which *fences* (locks out) older epochs. A *marker* is the record that
+commits or aborts a transaction in one partition. A `revision` is that of the state's key when it was read, and a
+write succeeds only if it is unchanged. A *restore* starts the cluster from an older copy of its data.
 """
 
 from __future__ import annotations
@@ -95,7 +100,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def lifetime_ms(self) -> int:
-        """How long after its beginning the transaction expires."""
+        """How long after its beginning the transaction expires.
+
+        That is its timeout. With `sweep_ms`, the moment of expiry is rounded up to a multiple of that time.
+        """
         timeout_at_ms = self.began_ms + self.timeout_ms
         until_sweep_ms = -timeout_at_ms % self.sweep_ms if self.sweep_ms else 0
         return self.timeout_ms + until_sweep_ms
@@ -106,7 +114,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.number - self.skipped
 
     def begun(self, now_ms: int) -> State:
-        """Return the state with the next transaction open."""
+        """Return the state with the next transaction open.
+
+        Its number jumps ahead to the clock, so that a restored cluster does not use a number again.
+        """
         number = max(self.number + 1, now_ms)
         skipped = self.skipped + number - self.number - 1
         return replace(
@@ -114,7 +125,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def is_at(self, number: int | None) -> bool:
-        """Tell whether the state agrees with the caller's open transaction: its number, 0 for none, None if unknown."""
+        """Tell whether this state matches the transaction that the caller believes to be open.
+
+        `number` is that transaction's number, 0 if the caller has none open, or None if the caller does not know.
+        """
         if number is None:
             return True
         if number == 0:
@@ -122,7 +136,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.number == number
 
     def expect(self, number: int | None) -> None:
-        """Raise `AbortedError` unless `is_at` holds."""
+        """Raise `AbortedError` if this state does not match the caller's open transaction `number` (see `is_at`)."""
         if self.is_at(number):
             return
         raise AbortedError(
@@ -150,7 +164,11 @@ class Transactions:
     def __init__(
         self, router: Router, shared: Map, timeout_ns: int, *, owner: str = "", linger_ns: int = 0
     ) -> None:
-        """A partition has `timeout_ns` to take a marker. The write of `ended` waits for `linger_ns`."""
+        """`timeout_ns` limits each request to a partition.
+
+        `owner` is set if the coordinator serves only one producer. `linger_ns` delays the write of the phase
+        `ended`, so that the next transaction's first write can replace it.
+        """
         self._router = router
         self._map = shared
         self._timeout_ns = timeout_ns
@@ -172,16 +190,23 @@ class Transactions:
         return [self._decoded(item) for item in (await self._map.below(_KEYS)).values()]
 
     async def state(self, name: str) -> State | None:
-        """Return a transactional id. If its transaction has expired, abort that first."""
+        """Return the state of a transactional id, or None if it is unknown.
+
+        Abort its transaction first if that has expired.
+        """
         _, state = await self._load_unexpired(producer_of(name))
         return state if state.name == name else None
 
     async def expire(self, name: str | None = None) -> list[str]:
-        """Treat the open transaction of an id, or of all, as timed out. Return the ids that had one."""
+        """Abort the open transaction of the id `name`, or of all ids, as if it had timed out.
+
+        Return the ids that had one.
+        """
         expired = []
         names = [state.name for state in await self.states()] if name is None else [name]
         for transactional_id in names:
             producer = producer_of(transactional_id)
+            # Try again if somebody else changes the state between the read and the write.
             while True:
                 revision, state = await self._load(producer)
                 if state.name != transactional_id or state.phase != "open":
@@ -217,9 +242,11 @@ class Transactions:
     async def start(
         self, name: str, timeout_ms: int, epoch: int = 0, *, sweep_ms: int = 0
     ) -> Holder:
-        """Take a transactional id. This fences its last holder, and aborts its open transaction.
+        """Take the transactional id `name` with a new epoch.
 
-        A holder that starts again gives its `epoch`. Then `FencedError` tells that it was replaced.
+        This fences its last holder, and aborts its open transaction. A holder that starts again passes its old
+        `epoch`, and gets `FencedError` if another producer has taken the id since. `timeout_ms` and `sweep_ms`
+        decide when its transactions expire (see `State`).
         """
         if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
             raise LogError(
@@ -232,14 +259,18 @@ class Transactions:
                 raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
             if epoch and (epoch not in (old.epoch, old.resumable) or self._has_other_owner(old)):
                 raise _fenced(name, epoch, old)
-            following = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
-            new = replace(old, name=name, epoch=following, resumable=epoch, timeout_ms=timeout_ms)
+            next_epoch = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
+            new = replace(old, name=name, epoch=next_epoch, resumable=epoch, timeout_ms=timeout_ms)
             new = replace(new, owner=self._owner, sweep_ms=sweep_ms)
             if await self._decide(producer, revision, new, "abort"):
                 return Holder(producer, new.epoch)
 
     async def forget_outcome(self, holder: Holder) -> None:
-        """After `start`: make `end` refuse the outcome of the last holder's transaction."""
+        """After `start`, erase the outcome of the previous holder's last transaction.
+
+        Otherwise `end` would take the new holder's call for a repetition of that commit or abort, and report
+        success.
+        """
         revision, state = await self._load_for_holder(holder)
         if state.phase == "ended":
             await self._store(holder.producer, revision, replace(state, outcome=""))
@@ -262,6 +293,7 @@ class Transactions:
             revision, state = self._recall(holder, number) or await self._load_for_holder(holder)
             state.expect(number)
             if state.phase == "ending":
+                # The previous transaction is decided, but must have all its markers before the next one begins.
                 await self._finish(holder.producer, revision, state)
                 continue
             if state.phase == "ended":
@@ -274,7 +306,11 @@ class Transactions:
                 return state.number
 
     async def add_offsets(self, holder: Holder, progress: Progress) -> None:
-        """As `extend`, but only if the open transaction has the group already. So it never begins one."""
+        """Add a consumer group's offsets to the open transaction.
+
+        Unlike `extend`, this never begins a transaction. It raises `LogError` unless an open one already includes
+        the group.
+        """
         while True:
             revision, state = await self._load_for_holder(holder)
             if state.phase != "open" or progress.group not in state.offsets:
@@ -291,11 +327,13 @@ class Transactions:
         offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
         if sum(max(1, len(staged)) for staged in offsets.values()) > OFFSETS_MAX:
             raise LogError(f"a transaction can commit at most {OFFSETS_MAX} offsets")
+        # This key tells the group's consumers that an open transaction may still change these offsets.
         note = Put(key_of(group, f"staged/{producer}"), msgspec.json.encode([*offsets[group]]))
         if await self._store(
             producer, revision, replace(state, offsets=offsets), progress.guards, [note]
         ):
             return True
+        # The write has failed. Test the group's generation alone, to find out whether that was the cause.
         if not await self._map.change(progress.guards, []):
             raise progress.refusal()
         return False
@@ -306,9 +344,10 @@ class Transactions:
         return state.number if state.phase == "open" and partition in state.partitions else 0
 
     async def confirm(self, holder: Holder, number: int, written: Mapping[int, int]) -> None:
-        """Raise `AbortedError` unless the partitions still have the records of the open transaction.
+        """Raise `AbortedError` if a restore has removed records of the holder's open transaction `number`.
 
-        `written` has the offset of its last batch in each. Sequence numbers vouch for the batches before.
+        `written` maps each partition's id to the offset of the transaction's last batch there. Checking that batch
+        is enough, because a partition accepts a producer's batches only in sequence.
         """
         deadline = self._router.loop.now + self._timeout_ns
         checks = (
@@ -318,7 +357,11 @@ class Transactions:
         await self._map.loop.gather(checks)
 
     async def _confirm(self, partition: int, batch: tuple[int, ...], deadline: int) -> None:
-        """Wait until a partition reports the producer's last batch. Raises `AbortedError` if it never does."""
+        """Check that a partition has `batch` (producer, epoch, transaction, offset) as that producer's newest batch.
+
+        Ask several times, because a deposed sequencer may give an outdated answer. Then raise `AbortedError`. A
+        partition whose log was removed passes.
+        """
         for _ in range(_CONFIRM_ATTEMPTS):
             reply = await self._router.ask(ListProducers(partition), deadline)
             if isinstance(reply, Failed):
@@ -347,20 +390,24 @@ class Transactions:
         group: str | None = None,
         awaits_markers: bool = True,
     ) -> None:
-        """Commit or abort the open transaction. It has written to `partitions`, and to those added before.
+        """Commit or abort the holder's open transaction, in `partitions` and in those that were added earlier.
 
-        Before a commit, all its records must be acknowledged. The call may be repeated. Raises as `extend`.
-        It raises `AbortedError` if a restore has taken back the partitions `added_before` or the offsets of `group`.
+        Before a commit, all its records must be acknowledged. The call may be repeated. If `awaits_markers` is
+        false, the markers are written in the background. For `number` and the errors, see `extend`.
+
+        The caller has earlier added the partitions `added_before` and the offsets of `group`. If a restore has
+        removed them from the state, the transaction is aborted, and this raises `AbortedError`.
         """
         added = set(partitions)
         while True:
             known = self._recall(holder, number)
-            # Only an open transaction leads to a write, which checks our memory.
+            # A remembered state may be outdated. Use it only if it is open, as the write below then verifies it.
             if known is None or known[1].phase != "open":
                 known = await self._load_for_holder(holder)
             revision, state = known
             state.expect(number)
             if state.phase != "open":
+                # The transaction has already ended. With the same outcome, this call is a harmless repetition.
                 if state.outcome != outcome:
                     raise LogError(f"{state.name} has no open transaction to {outcome}")
                 return
@@ -377,11 +424,15 @@ class Transactions:
     # ---- for consumers --------------------------------------------------------------------
 
     async def settle(self, partition: int, opened: Open) -> bool:
-        """Write the marker of a transaction that is open in a partition. False if it is not decided yet."""
+        """End a transaction that is still open in a partition, by writing its marker there.
+
+        Return False, and write nothing, if the transaction is still running. An expired one is aborted first.
+        """
         _, state = await self._load_for_consumer(opened.producer)
         is_newest = state.number == opened.transaction
         if is_newest and state.phase == "open":
             return False
+        # If the state does not list this partition for a decided transaction, presume an abort.
         is_known = is_newest and state.phase == "ending" and partition in state.partitions
         await self._mark(
             partition, opened.producer, opened.transaction, state.outcome if is_known else "abort"
@@ -389,9 +440,10 @@ class Transactions:
         return True
 
     async def supersede(self, progress: Progress) -> bool:
-        """Before a plain commit: keep the open transactions from overwriting it with their older offsets.
+        """Keep open transactions from overwriting a non-transactional commit with their older offsets.
 
-        Return whether there were any. In that case the offsets are committed already.
+        Remove the partitions of `progress` from the offsets that open transactions will commit for the group. Return
+        whether any had such offsets; in that case `progress` is already committed. Raises `RebalancedError`.
         """
         group = progress.group
         is_committed = False
@@ -411,6 +463,7 @@ class Transactions:
                 if await self._store(producer, revision, state, progress.guards, progress.puts):
                     is_committed = True
                     break
+                # The write has failed. Give up if the group's generation is over, and otherwise try again.
                 if not await self._map.change(progress.guards, []):
                     raise progress.refusal()
         return is_committed
@@ -464,6 +517,7 @@ class Transactions:
             return False
         age_ms = self._map.wall_ms() - state.began_ms
         now = self._map.loop.now
+        # Either this transaction is already being timed by our own clock, or it must be from here on.
         if number == state.number or age_ms < 0:
             seen = seen if number == state.number else now
             self._first_seen[producer] = state.number, seen
@@ -471,12 +525,19 @@ class Transactions:
         return age_ms >= state.lifetime_ms
 
     async def _time_out(self, producer: int, revision: int, state: State) -> bool:
-        """Abort an expired transaction, and fence its producer's epoch. Return False if the state has changed."""
+        """Abort an expired transaction and raise the epoch. Return False if the state has changed since `revision`.
+
+        The old epoch stays `resumable`, so its producer may call `start` again.
+        """
         fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)
         return await self._decide(producer, revision, fenced, "abort")
 
     async def _load_for_consumer(self, producer: int) -> tuple[int, State]:
-        """Load a state, and abort its transaction if it has expired. Failures are definite: a consumer only waits."""
+        """Load a producer's state with its revision, and abort its transaction first if that has expired.
+
+        Every failure is raised as a definite error, because the consumer has no write of its own that could be in
+        doubt.
+        """
         try:
             return await self._load_unexpired(producer)
         except LogError:
@@ -498,7 +559,11 @@ class Transactions:
         raise _fenced(state.name, holder.epoch, state)
 
     def _recall(self, holder: Holder, number: int | None) -> tuple[int, State] | None:
-        """Return what we have last written, if the holder's next write can build on it. See `extend` for `number`."""
+        """Return the revision and the state that this coordinator last wrote for the holder, to save a read.
+
+        Return None if the caller must read the key: the state is not remembered, is probably outdated, has expired,
+        or does not match the holder and its open transaction `number`.
+        """
         known = self._written.get(_key_of(holder.producer))
         if known is None or known.state.epoch != holder.epoch or self._has_other_owner(known.state):
             return None
@@ -520,7 +585,11 @@ class Transactions:
         guards: Sequence[Compare] = (),
         steps: Sequence[Step] = (),
     ) -> int:
-        """Write a state if nobody else has since `revision`. Return its revision, or 0."""
+        """Write a producer's state if its key is still at `revision` and all `guards` hold.
+
+        Apply `steps` in the same write. Return the new revision, or 0 if a condition has failed. Remember the
+        written state for `_recall`.
+        """
         key = _key_of(producer)
         encoded = msgspec.json.encode(state)
         unchanged = [Compare(key, "mod_revision", "=", revision)]
@@ -537,7 +606,11 @@ class Transactions:
     async def _decide(
         self, producer: int, revision: int, state: State, outcome: Marker, *, waits: bool = True
     ) -> bool:
-        """Write a state. If its transaction is open, end that in the same write, and send the markers."""
+        """Store `state`, and end its transaction with `outcome` if it is open. Return False if the key has changed.
+
+        The same write records the decision and, for a commit, the consumer groups' offsets. Then the markers are
+        sent to the partitions, in the background if `waits` is false.
+        """
         steps: list[Step] = []
         if state.phase == "open":
             for group, offsets in state.offsets.items():
@@ -548,6 +621,7 @@ class Transactions:
         revision = await self._store(producer, revision, state, (), steps)
 
         async def finish() -> None:
+            """Write the markers, and then stop reporting this producer in `is_marking`."""
             try:
                 # After a failure the decision stands, and other clients write the markers.
                 with contextlib.suppress(ClientError):
@@ -564,7 +638,11 @@ class Transactions:
         return revision > 0
 
     async def _finish(self, producer: int, revision: int, state: State) -> None:
-        """Write the markers of a decided transaction, and then store it as ended, perhaps after lingering."""
+        """Write the markers of a decided transaction to its partitions, and then store its phase as `ended`.
+
+        With `linger_ns`, and if this coordinator wrote the decision, only remember `ended` and store it later. The
+        first write of the producer's next transaction may make that write unnecessary.
+        """
         marks = (
             self._mark(partition, producer, state.number, state.outcome)
             for partition in state.partitions
@@ -581,7 +659,7 @@ class Transactions:
             await self._store(producer, revision, ended)
 
     async def _store_later(self, producer: int, known: _Stored) -> None:
-        """Store an ended state after the linger time, unless the next transaction has replaced it."""
+        """Wait for `linger_ns`. Then store the ended state `known`, unless a newer write has replaced it meanwhile."""
         await self._map.loop.sleep(self._linger_ns)
         if self._written.get(_key_of(producer)) is known:
             with contextlib.suppress(ClientError):  # the next user of the id finishes it again

@@ -3,6 +3,11 @@
 Each partition has a pipeline with up to five batches in flight. Records that come meanwhile gather to the next
 batch. After a failure, the pipeline sends all its batches again, and the sequencer recognises the duplicates.
 When a pipeline gives up, everything in it fails. So the log never has a record without those that waited before it.
+
+*Terms.* The *sequencer* is the node that assigns a partition's offsets. A *chunk* is records that the caller hands
+over together, a *piece* is those of them that go to one partition, and a *place* is a record's index in its chunk. A
+batch is *in doubt* if an attempt may have stored it. A split or a merge *closes* a partition, and its successors get
+its keys.
 """
 
 from __future__ import annotations
@@ -69,6 +74,7 @@ class Chunk(_Divisible):
         by_place: dict[int, Position | ClientError] = {}
         for places, outcome in self.outcomes:
             if isinstance(outcome, Position):
+                # An outcome has the position of its first record. The others follow at consecutive offsets.
                 for offset, place in enumerate(places, outcome.offset):
                     by_place[place] = Position(outcome.partition, offset)
             else:
@@ -124,7 +130,10 @@ class LogWriter:
         self.idle = Signal()
 
     def write(self, chunk: Chunk) -> None:
-        """Send records after all earlier ones."""
+        """Send a chunk's records after all earlier ones.
+
+        After a split or a merge, hold them until `_route_again` runs.
+        """
         piece = _Piece(chunk, range(len(chunk.records)))
         if self._held is None:
             self._route(piece)
@@ -132,8 +141,13 @@ class LogWriter:
             self._held.append(piece)
 
     def _route(self, piece: _Piece) -> None:
-        """Pass records to the pipelines of their partitions: the chosen one, or by the hashes of their keys."""
+        """Pass the records of a piece to the pipelines of their partitions.
+
+        If the chunk names a partition, all go there. Otherwise the hash of each key decides, and the records without
+        a key go to one open partition that changes with each call.
+        """
         chunk = piece.chunk
+        # The lowest key hash and the number of each open partition.
         ranges = sorted(
             (partition.low, number)
             for number, partition in enumerate(self.log.partitions)
@@ -161,7 +175,10 @@ class LogWriter:
         return self._pipelines[number]
 
     def take_back(self, pieces: list[_Piece], log: LogSpec) -> None:
-        """Take the records of a partition that has ended. Its successors in `log` get them."""
+        """Adopt `log` if it has more partitions, and take back `pieces` that a closed partition could not write.
+
+        They are routed to its successors later. Until then new records are held, so that they cannot overtake them.
+        """
         if len(log.partitions) > len(self.log.partitions):
             self.log = log
         self._returned += pieces
@@ -170,9 +187,14 @@ class LogWriter:
             self.router.loop.spawn(self._route_again())
 
     async def _route_again(self) -> None:
-        """Route the returned and the held records once the closed partitions are idle. So each key keeps its order."""
+        """Wait until the pipelines of closed partitions are empty.
+
+        Then route the records that they returned, and the new ones. In this order, the records of each key stay in
+        sequence.
+        """
 
         def are_empty() -> bool:
+            """Tell whether the pipelines of all closed partitions have finished or returned their records."""
             closed = (
                 pipeline
                 for number, pipeline in self._pipelines.items()
@@ -231,6 +253,7 @@ class _Pipeline:
             node = self._router.sequencers.get(self._id)
             failure = None
             if node is None:
+                # If this succeeds, the router knows the sequencer in the next round.
                 place = await self._router.locate(self._id, None, self._deadline, is_producer=True)
                 failure = place if isinstance(place, Failed) else None
             elif failure := await self._stream(node, next(timeouts)):
@@ -247,7 +270,10 @@ class _Pipeline:
         self._writer.idle.fire()
 
     async def _stream(self, node: int, timeout: int) -> Failed | None:
-        """Send batches until all are acknowledged, or until the oldest one fails."""
+        """Send the unacknowledged batches to `node` again, and then new ones as records arrive.
+
+        Return None when everything is acknowledged, or the failure of the oldest batch.
+        """
         batches = self._batches
 
         def may_send() -> bool:
@@ -268,6 +294,8 @@ class _Pipeline:
                 is_distant = self._fastest_ns > SLOW_NS
                 is_small = len(batch.request.payload) < _SPACED_BYTES_MAX
                 if is_distant and is_small and not self._waiting:
+                    # Spread small batches over the long round trip. If all left at once, the next records would wait
+                    # for a whole round trip.
                     self._hold_next(self._fastest_ns // BATCHES_KEPT)
             await self._loop.until(lambda: may_send() or oldest_answer(), self._changed)
             reply = oldest_answer()
@@ -297,7 +325,10 @@ class _Pipeline:
         self._loop.sleep(time).then(lambda _: self._changed.fire())
 
     def _share_bytes(self) -> int:
-        """Return one batch's share of all records in the pipeline."""
+        """Return the batch size that divides all unacknowledged records evenly among `BATCHES_KEPT` batches.
+
+        It is at least `SHARE_BYTES_MIN`. Counting stops when there are enough records to fill all batches.
+        """
         size = sum(len(batch.request.payload) for batch in self._batches)
         for chunk, places in self._waiting:
             if size >= BATCHES_KEPT * BATCH_BYTES:
@@ -306,7 +337,10 @@ class _Pipeline:
         return max(SHARE_BYTES_MIN, size // BATCHES_KEPT)
 
     def _cut_first(self, size: int) -> Sequence[int]:
-        """Split the first waiting piece after the record that reaches `size`. Return the places of the first part."""
+        """Split the first waiting piece in two, after the record with which it reaches `size` bytes.
+
+        Both parts stay at the front of the queue. Return the places of the first part.
+        """
         chunk, places = self._waiting.popleft()
         cut = 1 + bisect_left([*accumulate(map(chunk.sizes.__getitem__, places))], size)
         self._waiting.extendleft(
@@ -324,6 +358,7 @@ class _Pipeline:
             chunk, places = self._waiting[0]
             if chunk.is_divisible and target_bytes < BATCH_BYTES:
                 places = self._cut_first(target_bytes - size)
+            # A piece that is a whole chunk can use the chunk's lists directly, which is faster.
             is_whole = len(places) == len(chunk.records)
             size += sum(chunk.sizes if is_whole else map(chunk.sizes.__getitem__, places))
             if pieces and size > BATCH_BYTES:
@@ -349,6 +384,7 @@ class _Pipeline:
                 batch.attempts_in_doubt -= 1
             self._changed.fire()
 
+        # If an earlier attempt may be in the log, tell the sequencer the lowest offset at which it can be.
         request = (
             replace(batch.request, tried_from=batch.reached)
             if batch.attempts_in_doubt
@@ -359,7 +395,12 @@ class _Pipeline:
         batch.answer.then(answered)
 
     async def _handle_failure(self, failure: Failed) -> None:
-        """Reroute, restart or fail the records after a failure of the oldest batch. If it is transient, keep them."""
+        """Decide what happens to the records after the oldest batch, or the search for the sequencer, has failed.
+
+        If the partition was closed, reroute them. If the failure is transient and time is left, keep them for a
+        retry. If the sequencer has lost track of this producer's sequence numbers, start again in a new epoch where
+        that is safe. Otherwise fail them all.
+        """
         if failure.log is not None and failure.log.partitions[self._number].closed:
             self._leave_closed_partition(failure, failure.log)
             return
@@ -369,12 +410,12 @@ class _Pipeline:
         for batch in self._batches:  # a refusal that is still on its way may remove a doubt
             if batch.answer is not None:
                 await batch.answer
-        left = self._take_all()
-        any_in_doubt = any(in_doubt for _, in_doubt in left)
+        unfinished = self._take_all()
+        any_in_doubt = any(in_doubt for _, in_doubt in unfinished)
         if is_forgotten and not self._writer.transaction and not any_in_doubt:
-            self._waiting += (piece for piece, _ in left)  # send them again, in the new epoch
+            self._waiting += (piece for piece, _ in unfinished)  # send them again, in the new epoch
             return
-        for piece, in_doubt in left:
+        for piece, in_doubt in unfinished:
             piece.end(error_of(failure, self._number, in_doubt=in_doubt))
 
     def _leave_closed_partition(self, failure: Failed, log: LogSpec) -> None:
@@ -389,9 +430,10 @@ class _Pipeline:
         self._writer.take_back(keyed, log)
 
     def _take_all(self) -> list[tuple[_Piece, bool]]:
-        """Remove all records, and return each piece with whether it may be in the log.
+        """Empty the pipeline, and return each piece together with whether it may already be in the log.
 
-        The pipeline then uses a new producer epoch, which fences the batches that arrive late.
+        Outside a transaction, also begin a new producer epoch, so that the sequencer refuses old batches that arrive
+        late.
         """
         left = [
             (piece, batch.attempts_in_doubt > 0)

@@ -72,6 +72,7 @@ class Percolator(Closing):
             stack.callback(self._session.close)
             self._map = self._session.map_of(client)
             self._ttl_ms = ttl_ms
+            # The 10 random bits are this client's worker number in its Snowflake timestamps.
             self._timestamps = Timestamps(
                 self._map, timestamps, secrets.randbits(10), skew_ms, on_switch=_warn_of_switch
             )

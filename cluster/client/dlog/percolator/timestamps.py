@@ -71,16 +71,25 @@ class Timestamps:
         self._ids = Snowflake(worker, _NoMark(), lambda: max(shared.wall_ms(), self._seen_ms))
 
     def is_far_ahead(self, timestamp: int, of: int) -> bool:
-        """Tell whether a timestamp is from a wrong clock, seen from a transaction that started at `of`."""
+        """Tell whether `timestamp` is so far in the future that it must come from a wrong clock.
+
+        It is compared with this client's clock or with the timestamp `of`, whichever is later. Central timestamps
+        are not times, so they are never far ahead.
+        """
         own_ms = max(self._map.wall_ms(), _time_ms(of)) + self._skew_ms
         return self.source != "central" and _time_ms(timestamp) > own_ms + AHEAD_MS_MAX
 
     def see(self, timestamp: int) -> None:
-        """Take note of a timestamp in a key."""
+        """Take note of a timestamp that was read from a key. With `hlc`, move this client's clock past it.
+
+        If the timestamp is far ahead of the clock, any other source of clocks switches to `hlc` first.
+        """
+        # With 0, the timestamp is compared with this client's clock alone.
         if self.is_far_ahead(timestamp, 0):
             if not self._follows:
                 self._on_switch(_time_ms(timestamp) - self._map.wall_ms())
-            # Our clock will be wrong too. Marked reads keep our snapshots safe from the other writers.
+            # Our timestamps will be ahead too, so other writers could commit below our snapshots. To prevent
+            # that, each read records its timestamp in the key.
             self._follows = True
             self.marks_reads = True
         if self._follows:
@@ -89,8 +98,10 @@ class Timestamps:
     async def take(self) -> int:
         """Return a new timestamp. Raises `ClientError`."""
         if self.source == "central":
+            # Every write raises the revision of the map, so the revision serves as the counter.
             return int((await self._map.do(commands.put(_ORACLE, b""))).revision)
         timestamp = self._ids.take().start
         if self.source == "commit-wait":
+            # Wait until the clocks of all other clients have passed the timestamp too.
             await self._map.loop.sleep((self._skew_ms + 1) * MS)
         return timestamp

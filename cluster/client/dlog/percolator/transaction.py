@@ -100,7 +100,11 @@ class Row(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, lock=None, versions=(*self.versions, version))
 
     def rolled_back(self, transaction: int, start: int) -> Row:
-        """Remove the lock of a transaction, and leave a rollback record; unless it has committed."""
+        """Return the row without the transaction's lock, and with a rollback record.
+
+        If the transaction has committed, change nothing. Only the newest `KEPT` records are kept. `floor` rises to
+        the start timestamp of the dropped ones, so that their transactions still cannot lock the row.
+        """
         if self.commit_of(transaction) is not None:
             return self
         records = sorted({*self.rollbacks, (start, transaction)})
@@ -137,7 +141,11 @@ class Transaction:
         self._writes[key] = value
 
     async def get(self, key: bytes) -> bytes | None:
-        """Read a key in the snapshot. It waits for a transaction that may commit into the snapshot."""
+        """Return a key's value in this transaction's snapshot, or the value that the transaction has written itself.
+
+        If an older transaction has locked the key, wait for it or clean up its lock, because it may commit into the
+        snapshot. Raises `AbortedError` if the row may have dropped the version that the snapshot needs.
+        """
         _check(key, None)
         if key in self._writes:
             return self._writes[key]
@@ -145,6 +153,8 @@ class Transaction:
         self._reads = self._reads + 1
         while True:
             item, row = await self._load(key)
+            # The newest version comes from a clock that is far ahead. `_load` has moved our clock past it, so on the
+            # first read, take a new snapshot that includes it.
             if self._reads == 1 and self._timestamps.is_far_ahead(row.newest, self._start):
                 start = await self._timestamps.take()
                 if self._reads == 1:  # nothing else was read, so the snapshot may still move
@@ -155,6 +165,7 @@ class Transaction:
                     await self._map.loop.sleep(pause)
                     pause = min(2 * pause, 100 * MS)
                 continue
+            # Some sources of timestamps record the read in the row, so that later writers commit above it.
             must_mark = self._timestamps.marks_reads and row.read < self._start
             if not must_mark or await self._swap(key, item, replace(row, read=self._start)):
                 break
@@ -166,7 +177,7 @@ class Transaction:
         return visible[-1].value if visible else None
 
     async def commit(self) -> None:
-        """Write all keys or none. After `IndefiniteError` it may have committed."""
+        """Write all keys or none, by steps 2 to 5 above. After `IndefiniteError` the transaction may have committed."""
         if not self._writes:
             return
         primary, *others = sorted(self._writes)
@@ -180,14 +191,19 @@ class Transaction:
             )
 
         try:
-            reads = await gather(self._prewrite(key, lock(key)) for key in (primary, *others))
+            reader_starts = await gather(
+                self._prewrite(key, lock(key)) for key in (primary, *others)
+            )
             now = await self._timestamps.take()
             if self._timestamps.source == "central" and now <= self._start:
                 raise AbortedError("the cluster was restored since the transaction began")
-            commit = max(now, self._start + 1, *reads)
+            # Do not commit into the snapshot of anyone who has already read one of these keys.
+            commit = max(now, self._start + 1, *reader_starts)
         except ClientError as error:
+            # Roll back the locks that were taken.
             await self._tidy_up(None)
             raise AbortedError(str(error)) from error
+        # This write is the commit point. It changes nothing if the primary's lock was rolled back.
         row = await self._update(primary, lambda row: row.committed(self._id, commit))
         is_committed = row.commit_of(self._id) is not None
         await self._tidy_up(commit if is_committed else None, primary)
@@ -195,14 +211,21 @@ class Transaction:
             raise AbortedError("its locks have expired, and another transaction has rolled it back")
 
     async def _tidy_up(self, commit: int | None, done: bytes | None = None) -> None:
-        """Remove our locks. If that fails, whoever meets them does it."""
+        """Turn this transaction's locks into versions at the timestamp `commit`, or roll them back if that is None.
+
+        The key `done` is skipped. Failures are ignored, because the next transaction that meets a lock resolves it.
+        """
         with contextlib.suppress(ClientError):
             await self._map.loop.gather(
                 self._unlock(key, self._id, commit) for key in self._writes if key != done
             )
 
     async def _prewrite(self, key: bytes, lock: Lock) -> int:
-        """Lock a key. Return the start of its newest reader."""
+        """Put `lock` on a key, and return the start timestamp of the key's newest recorded reader.
+
+        Raises `AbortedError` if a running transaction has locked the key, if another has committed it since this one
+        began, or if this one was rolled back.
+        """
         while True:
             item, row = await self._load(key)
             if row.lock is not None and await self._resolve(key, row.lock):
@@ -221,7 +244,11 @@ class Transaction:
                 return row.read
 
     async def _resolve(self, key: bytes, lock: Lock) -> bool:
-        """Remove the lock of another transaction. False if that transaction may still commit."""
+        """Try to remove another transaction's lock from `key`. Return False if that transaction may still commit.
+
+        Its primary row decides. If it has committed there, the lock becomes a version. If it was rolled back, or its
+        lock has expired, the lock is rolled back.
+        """
         other = lock.transaction
 
         has_expired = self._map.wall_ms() >= lock.expires_ms or await self._outwait(key, lock)
@@ -235,7 +262,11 @@ class Transaction:
         return True
 
     async def _outwait(self, key: bytes, lock: Lock) -> bool:
-        """Time a lock ourselves if its owner's clock is far ahead. Tell whether it has outlived its time to live."""
+        """Tell whether a lock from a clock that is far ahead has expired. For other locks, return False at once.
+
+        A wrong clock makes `expires_ms` useless. So watch the lock for its time to live, and return True if it is
+        still there afterwards.
+        """
         loop = self._map.loop
         ttl_ms = lock.ttl_ms or self._ttl_ms
         if lock.expires_ms - ttl_ms <= self._map.wall_ms() + AHEAD_MS_MAX:
@@ -267,7 +298,10 @@ class Transaction:
                 return changed
 
     async def _load(self, key: bytes) -> tuple[KeyValue | None, Row]:
-        """Read a row with its stored item, and show its timestamps to this client's source."""
+        """Read a row, and return the stored item too, for a later `_swap`.
+
+        The source of timestamps sees the row's highest timestamp, so that a hybrid clock can move past it.
+        """
         item = await self._map.get(self._prefix + key)
         row = decoded(item, Row) if item else Row()
         self._timestamps.see(max(row.newest, row.read, row.floor))
