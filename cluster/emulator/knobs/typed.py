@@ -44,7 +44,7 @@ class KnobValues(TypedDict, total=False):
     wait_ms: float | str
     """How long a group commit waits for its batch to fill."""
     commit_delay_ms: float | str
-    """How long a leader may wait for 16 or more writers that it has just answered."""
+    """How long a leader may wait for 16 or more writers that it has just answered, so that they share an fsync. 0: never. Emulated hardware, naive syncs, and a batch size, batch wait or sync time switch it off."""
     sync_ms: float | str
     """Time added to every sync of the logs, as on a slower disk."""
     compression: Literal["none", "lz4", "zstd"]
