@@ -128,7 +128,7 @@ def commit_delay_note(frame: ClusterFrame) -> str:
     """Return words to put after the sync policy if the commit delay gathers writers now; else nothing."""
     snapshots = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot]
     writers = sum(snapshot.writes.gathered_writers for snapshot in snapshots if snapshot.writes)
-    return f", commit delay gathers {writers:,} writers" if writers else ""
+    return f", gathers {writers:,} writers" if writers else ""
 
 
 def knob_lines(
