@@ -18,8 +18,10 @@ else:
 
         An exported name is then stored in this module, so that the next access does not come here.
         """
+        # A submodule, as in `wal.frame`.
         if name.isidentifier() and not name.startswith("_") and find_spec(f"{__name__}.{name}"):
             return import_module(f"{__name__}.{name}")
+        # An exported name. Tools ask modules for names such as `__wrapped__`, which must not import the whole log.
         if name == "__all__" or not name.startswith("_"):
             exports = import_module(f"{__name__}.exports")
             if name == "__all__" or name in exports.__all__:

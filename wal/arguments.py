@@ -29,6 +29,7 @@ def as_bytes(name: str, value: Any) -> bytes:
         view = memoryview(value)
     except TypeError:
         raise wrong_type(name, "bytes", value) from None
+    # The bytes of such an array are only the memory addresses of its objects.
     if view.format == "O":
         raise TypeError(f"{name} must be bytes, not an array of Python objects")
     return view.tobytes()
@@ -41,6 +42,7 @@ def as_stable(name: str, value: Any) -> bytes | memoryview:
     `as_bytes`.
     """
     is_view_of_bytes = type(value) is memoryview and type(value.obj) is bytes
+    # Strides of (1,) mean one dimension of single bytes without gaps.
     if is_view_of_bytes and value.strides == (1,):
         view: memoryview = value
         return view[:]  # a new view, because the caller may release its own
@@ -49,6 +51,7 @@ def as_stable(name: str, value: Any) -> bytes | memoryview:
 
 def as_bytes_list(name: str, values: Any) -> list[bytes]:
     """Return each buffer of an iterable as `bytes`. Raise TypeError for a single string or buffer."""
+    # A list, the usual argument, skips these slower checks.
     if type(values) is not list:
         is_single_value = isinstance(values, str | bytes | bytearray | memoryview)
         is_iterable = isinstance(values, Iterable) or hasattr(values, "__getitem__")

@@ -51,9 +51,9 @@ class BatchReader:
         self._position_before = position_before
         self._trimmed = trimmed
         self._recent = _NO_BATCH
-        """The next read often starts in this batch."""
+        """A cache of the batch that was decoded last, because the next read often starts in it."""
         self._looked_up = range(0)
-        """The indexes of the batch of the last lookup."""
+        """The indexes of the batch that `read` last fetched from the disk. A second fetch of that batch caches it."""
 
     def read(self, index: int) -> bytes | None:
         """Return one record; None if it is trimmed.
@@ -94,6 +94,7 @@ class BatchReader:
 
         If that batch cannot be read, raise CorruptLogError, unless the record was trimmed meanwhile.
         """
+        # The log's index knows only some batches. So start a little earlier, and skip the batches before `index`.
         position = self._position_before(index)
         number = number_of_position(position)
         start = offset_of_position(position)

@@ -55,12 +55,13 @@ class BlockFile:
         self._file = file
         self._read = read
         self._buffer = mmap(-1, _BUFFER_BYTES)
-        """Anonymous memory begins at a page boundary."""
+        """Each write is assembled here. O_DIRECT needs aligned memory, and an anonymous mapping begins at a page."""
         self._zeros: mmap | None = None
+        """Aligned zeros for `zero_fill`, allocated at its first call."""
         self._end = -1
-        """End of the last write; -1: unknown."""
+        """The file offset at which the data of the last write ended; -1 if that is unknown."""
         self._tail = b""
-        """The bytes before `_end` in its block."""
+        """The data in the last, partly filled block before `_end`. The next write must store these bytes again."""
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
         """Write `buffers` at `offset` as whole blocks: old bytes precede them, and zeros follow them."""
@@ -85,6 +86,7 @@ class BlockFile:
         self._end = -1  # if the write fails, `_tail` may no longer match the file
         with memoryview(aligned) as view, view[:blocks_bytes] as blocks:
             self._file.pwritev([blocks], blocks_start)
+        # Remember the data in the last, partly filled block, for the next write.
         self._tail = aligned[_round_down(filled) : filled]
         self._end = end
 

@@ -74,6 +74,7 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
     if not fs.exists(path):
         return None
     with closing(fs.open_read(path)) as file:
+        # Pad a short file, so that a missing copy fails the checks below instead of raising in `unpack_from`.
         content = file.pread(2 * _COPY_BYTES, 0).ljust(2 * _COPY_BYTES, b"\0")
     for start in (0, _COPY_BYTES):  # the first intact copy counts
         magic, version, cluster_id, node, end, last_index, trimmed_index, uid = _BODY.unpack_from(
@@ -104,9 +105,11 @@ def _checked_against_log(
     number = number_of_position(bookmark.end)
     actual_uid = _uid_of(fs, directory, number)
     if actual_uid:
+        # A stored uid of 0 means that it was unknown when the bookmark was written.
         if uid and uid != actual_uid:
             raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} belongs to another log")
         return bookmark
+    # The segment is missing or damaged. Segments are released oldest first, so compare with the oldest one left.
     numbers = (segment_number(name) for name in fs.listdir(directory))
     oldest = min(filter(None, numbers), default=0)
     was_released = 0 < number < oldest
@@ -134,6 +137,7 @@ class BookmarkFile:
         self._directory = directory
         self._file: File | None = None
         self._segment = 0
+        """The number of the segment whose uid is cached in `_uid`; 0 at first."""
         self._uid = 0
 
     def open(self, bookmark: Bookmark) -> None:
@@ -151,6 +155,7 @@ class BookmarkFile:
                 file.sync()
             self._fs.rename(temporary, path)
         if self._file is None:
+            # Make the file's name durable, whether this call or an earlier process has created it.
             self._fs.sync_dir(self._directory)
             self._file = self._fs.open(path)
 

@@ -47,6 +47,7 @@ def checked_records(records: Iterable[Record]) -> list[Record]:
             raise wrong_type("each of the records", "a result of batch_record", record)
         header = record.header
         stable = record
+        # Anything but `bytes` may be mutable, so it may need a copy.
         if type(header) is not bytes or type(record.body) is not bytes:
             header = as_bytes("header", header)
             stable = Record(header, as_stable("body", record.body))
@@ -117,6 +118,7 @@ def check_whole_batches(
     kind, group, count, term, index, size = fields
     # A batch must begin at this index. A release names the last index before it.
     boundary = index if kind in (_BATCH, _TRUNCATE) else index + 1
+    # Outside the live entries there are no batches to split.
     if boundary not in live:
         return
     queued_batch, queued_base = _newest_batch_with(boundary, queued)

@@ -36,6 +36,7 @@ def agrees_with_reference(candidate: Checksum) -> bool:
     first_part = candidate(bytearray(view[:100]), 0)
     in_two_calls = candidate(view[100:], first_part)
     in_one_call = candidate(_VECTOR, 0)
+    # The published check value of CRC-32C.
     if candidate(b"123456789", 0) != _CHECK:
         return False
     return in_one_call == in_two_calls == reference(_VECTOR)

@@ -102,10 +102,12 @@ def compress(codec: Codec, body: Buffer) -> bytes | None:
     if len(body) >= SAMPLED_FROM:
         sample = _sample(body)
         saved_bytes = len(sample) - len(shrink(sample))
+        # The sample must shrink by 1/16: half of what the body must, because short pieces compress worse.
         if saved_bytes < len(sample) // SAMPLE_SHARE_MIN:
             return None
     block = shrink(body)
     saved_bytes = len(body) - _LENGTH.size - len(block)
+    # Saving less than 1/8 is not worth the time that every reader spends on decompression.
     if saved_bytes < len(body) // SAVED_SHARE_MIN:
         return None
     return _LENGTH.pack(len(body)) + block
@@ -122,6 +124,7 @@ def decompress(codec: Codec, body: Buffer, plain_bytes_max: int) -> Buffer:
     if len(body) < _LENGTH.size:
         raise FrameError("compressed body: truncated")
     (plain_len,) = _LENGTH.unpack_from(body)
+    # `compress` never compresses a body below the minimum, so a smaller size means damage.
     if not BODY_BYTES_MIN <= plain_len <= plain_bytes_max:
         raise FrameError(
             f"compressed body: invalid uncompressed size of {plain_len} bytes; the limit is"
@@ -136,6 +139,7 @@ def _sample(body: Buffer) -> bytes:
     The start of the body is avoided, because the entry lengths there always compress well.
     """
     view = memoryview(body)
+    # With four parts, the middles are at 1/8, 3/8, 5/8 and 7/8 of the body.
     starts = [(2 * part + 1) * len(view) // (2 * SAMPLES) for part in range(SAMPLES)]
     return b"".join(view[start : start + SAMPLE_BYTES] for start in starts)
 

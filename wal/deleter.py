@@ -38,9 +38,13 @@ class Deleter:
         self.pending: deque[str | ReadFile] = deque()
         """Names to delete and files to close. Each stays here until it is done. The disk's size bounds them."""
         self.failure: OSError | None = None
+        """The error of a failed deletion or directory sync. Once it is set, the thread never starts again."""
         self._changed = threading.Condition()
+        """Guards `pending` and `_thread`, and is notified after each attempt to delete a file."""
         self._syncing = threading.Lock()
+        """Held during `sync_dir`, so that one thread stores its error before the other one syncs."""
         self._thread: threading.Thread | None = None
+        # When Python exits, give the thread a moment to finish.
         settle_at_exit(self)
 
     def start(self, *files: str | ReadFile) -> None:
@@ -113,6 +117,7 @@ class Deleter:
                     self.pending.popleft()
                 is_last = not is_deleted or not self.pending
                 if is_last:
+                    # Clear this under the lock, so that a `start` with more files begins a new thread.
                     self._thread = None
                 self._changed.notify_all()
             if is_last:

@@ -83,6 +83,7 @@ class LostLogError(CorruptLogError):
     def __init__(self, directory: str, reason: str = "the log is gone"):
         """Take what is missing. The owner adds what to do about it."""
         super().__init__(directory, 0, reason)
+        # Replace the parent's message, which advises verifying the log. Here the owner gives the advice.
         self.args = (f"{directory}: {reason}",)
 
 

@@ -57,7 +57,10 @@ class Space(NamedTuple):
         return max(0, self.free - self.reserve)
 
     def room_beside(self, working_bytes: int) -> int:
-        """Return the `room` if freeing space first takes `working_bytes`. Half of the reserve is for that."""
+        """Return the bytes for clients' writes if the owner needs `working_bytes` temporarily in order to free space.
+
+        Half of the reserve covers that need. Only what exceeds this half reduces the `room`.
+        """
         return max(0, min(self.room, self.spare - working_bytes))
 
     @property
@@ -230,6 +233,7 @@ class _OsFile:
             return part
         parts = [part]
         done = len(part)
+        # An empty part means the end of the file.
         while part and done < length:
             part = os.pread(self._fd, length - done, offset + done)
             parts.append(part)
@@ -439,5 +443,6 @@ def _try_on_file(path: str, trial: Callable[[int], object], flags: int = 0) -> N
 
 def _try_to_write(path: str, mode: FileMode) -> None:
     """Write one aligned block in a mode. Raises OSError if the file system does not support the mode."""
+    # An anonymous mapping begins at a page boundary, as O_DIRECT requires.
     with mmap(-1, _PROBE_BYTES) as block:
         _try_on_file(path, lambda fd: os.pwritev(fd, [block], 0), _flags_of(mode))

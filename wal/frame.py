@@ -288,6 +288,7 @@ def entry_of_batch_body(count: int, body: memoryview, place: int) -> bytes:
     Raises FrameError if the stored lengths do not match the size of the body.
     """
     lengths = _entry_lengths(count, body)
+    # Skip the table of lengths, and the entries before this one.
     start = count * _LENGTH_BYTES + sum(lengths[:place])
     return bytes(body[start : start + lengths[place]])
 
@@ -354,6 +355,7 @@ def decode_head(
         # Check the version first. Another version may compute the frame CRC differently, and would look damaged.
         raise _unknown_format(magic, version, kind)
     prefix_crc = crc(view[offset : offset + _FRAME_CRC_AT], 0)
+    # The frame CRC covers the prefix and then the header, so continue from the prefix's CRC.
     computed = crc(header_without_crc, prefix_crc)
     if computed != frame_crc:
         raise FrameError("frame CRC mismatch", frame_crc, computed)
@@ -375,6 +377,7 @@ def decode_prefix(buffer: Buffer) -> FramePrefix:
     if len(view) < FRAME_BYTES_MIN:
         raise FrameError("the frame is truncated")
     (stored,) = _CRC.unpack_from(view, _PREFIX.size)
+    # The frame CRC covers the prefix up to that CRC, and then the record header up to the header's own CRC.
     header_without_crc = view[PREFIX_BYTES : FRAME_BYTES_MIN - _CRC.size]
     prefix_crc = crc32c(view[: _PREFIX.size])
     computed = crc32c(header_without_crc, prefix_crc)

@@ -22,9 +22,11 @@ def first_group(queue: Queue, writes_max: int) -> tuple[int, bool]:
     for records_before, (_, fields, handle) in enumerate(queue):
         _, _, entries, _, _, _ = fields
         if not handle.is_atomic:
+            # A batch counts once per entry. A record without entries, such as a vote, counts once.
             writes += max(1, entries)
         elif handle is not previous_handle:
             writes += 1  # only the first record of an atomic append counts
+        # This record exceeds the limit, so the group ends before it, unless it is the first record.
         if records_before and writes > writes_max:
             return records_before, True
         previous_handle = handle

@@ -127,6 +127,7 @@ class GroupLog:
         self.released_term = checkpoint.released_term
         # The entries up to this index were written to earlier segments, which are gone.
         self.elsewhere = checkpoint.last_index
+        # A checkpoint has a `last_index` of 0 if the group has no live entry. The log then ends at its release.
         self.last_index = max(checkpoint.last_index, self.released_index)
 
     def agrees_with(self, checkpoint: GroupCheckpoint) -> bool:
@@ -137,6 +138,7 @@ class GroupLog:
             and self.config == checkpoint.config
             and self.released_index == checkpoint.released_index
             and self.released_term == checkpoint.released_term
+            # Without live entries, a checkpoint has a `last_index` of 0, and the log ends at its release.
             and self.last_index == max(checkpoint.last_index, self.released_index)
         )
 
@@ -151,6 +153,7 @@ class GroupLog:
         kind, group, count, term, index, size = fields
         if kind == _BATCH:
             ref = _ref_of((term, index, count, size, position))
+            # The usual case: a batch with entries continues the group's log.
             if index == self.last_index + 1 and count:
                 self.last_index = index + count - 1
                 self.place(ref)
@@ -195,6 +198,7 @@ class GroupLog:
         """
         base = ref.base_index
         has_seen_original = base > max(self.elsewhere, self.released_index)
+        # The first copy of a batch whose original is gone is compared with itself (`ref`), and so always matches.
         original = self.by_base.get(base) if has_seen_original else self.copied.get(base, ref)
         if base <= self.released_index or original is None or not is_same_batch(original, ref):
             raise FrameError(f"a batch at index {base} overwrites the log")
@@ -207,13 +211,16 @@ class GroupLog:
     def _truncate(self, index: int) -> None:
         """Remove the entries from `index` on. Raises FrameError if `index` is inside a batch."""
         batches = self.by_base
+        # Remove the newest batch for as long as it begins at or after `index`.
         while batches and next(reversed(batches)) >= index:
             _, last_batch = batches.popitem()
             self._leave(last_batch)
+        # The newest remaining batch begins before `index`, so it must also end before it.
         if batches and next(reversed(batches.values())).last_index >= index:
             raise FrameError(f"a truncation at index {index} is inside a batch")
         # During recovery, the truncation also removes entries whose segments are gone, so they need no copy.
         self.elsewhere = min(self.elsewhere, index - 1)
+        # The log ends just before `index`, but never before the released entries.
         self.last_index = max(min(self.last_index, index - 1), self.released_index)
 
     def _release(self, index: int, term: int) -> None:
@@ -222,6 +229,7 @@ class GroupLog:
             return
         self.released_index = index
         self.released_term = term
+        # A release may lie beyond the last entry, as after a snapshot from the leader.
         self.last_index = max(self.last_index, index)
         released_bases = list(takewhile(lambda base: base <= index, self.by_base))
         for base in released_bases:

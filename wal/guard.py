@@ -60,7 +60,8 @@ class SegmentWatch:
         if is_new_segment and found.inode:
             self._seen = found
             return
-        # If the log has moved on during this check, it may have released the segment itself.
+        # The file is missing or is another one. Read the position again before raising: if the log has moved on to the
+        # next segment during this check, it may have released this one itself.
         if found != self._seen and number == number_of_position(log.written):
             raise LostLogError(
                 log.directory,

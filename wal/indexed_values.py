@@ -25,9 +25,11 @@ class IndexedValues[Value](ValuesView[Value]):
     def __getitem__(self, index: int) -> Value:
         """Return the value at `index`, by iterating from the front, or from the back if `index` is negative."""
         if index < 0:
+            # Index -1 skips no value from the back, -2 skips one, and so on.
             from_index = islice(reversed(self), -index - 1, None)
         else:
             from_index = islice(self, index, None)
+        # Return the first value, if there is one.
         for value in from_index:
             return value
         raise IndexError(f"index {index} is out of range")

@@ -48,16 +48,20 @@ class AppendHandle:
         self.is_atomic = False
         """Whether a policy counts all its records as one write."""
         self.size = 0
+        """The bytes that the records take in the log, with their framing."""
         for record in self.records:
             self.size += frame_size(len(record.body))
         self.remaining = len(self.records) or 1
         """Records that are not complete yet. A flush counts as one."""
         self.positions: list[int] = []
+        """The position of each record in the log, added when a job takes that record."""
         self.context = context
+        """Any object of the caller's, by which it recognises this append in `Log.on_complete`."""
         self.error: WalError | None = None
         self.synced = False
         """Whether everything was durable when the handle completed. This is False for a buffered log."""
         self._woken = False
+        """Whether `wake_waiter` has released `_waiting`, because the append has completed or failed."""
         self._waiting: Lock | None = None
         """Held until `wake_waiter`. A lock costs a tenth of an `Event`, and most handles complete before
         anything waits for them."""
@@ -85,6 +89,7 @@ class AppendHandle:
         if self._waiting is None:
             raise ValueError("an append with a context completes through on_complete, not wait()")
         if not self._woken:
+            # While Python exits, the log's thread is stopped, so the wait would never end.
             if is_finalizing():
                 raise ClosedLogError(
                     "Python is exiting, and this write is not durable; close the log first"
@@ -100,6 +105,7 @@ class AppendHandle:
         # While Python exits, the log's thread no longer runs, so waiting cannot help.
         if self._woken or self._waiting is None or is_finalizing():
             return self._woken
+        # The lock is held until the append ends, so acquiring it is the wait.
         if self._waiting.acquire(True, seconds):
             self._waiting.release()  # for other waiting threads
         return self._woken
@@ -141,11 +147,14 @@ class Head:
 
     number: int = 0
     uid: int = 0
+    """The random number that all frames of the current segment carry, unlike old frames in a reused file."""
     offset: int = 0
     filled_to: int = 0
     """Bytes of the file that hold zeros or old data. Writing to them changes no metadata."""
     sequence: int = 0
+    """The sequence number of the next frame."""
     durable: int = 0
+    """The position up to which the log is synced."""
     oldest: int = 1
     """Number of the oldest segment in use."""
     dropped_to: int = 0

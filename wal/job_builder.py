@@ -79,6 +79,7 @@ class JobBuilder:
         self._must_sync = False
         """Whether the job that is being built has a SEAL or a hard state, which even a buffered log syncs."""
         self._jobs_built = 0
+        """Counts the jobs, to give each its number."""
         self.set_policy(policy)
 
     def set_policy(self, policy: SyncPolicy) -> None:
@@ -101,6 +102,7 @@ class JobBuilder:
         head = self._head
         operations: list[Operation] = []
         buffers: list[Buffer] = []
+        # First evict the pages that earlier jobs have made durable, if the policy asks for that.
         if policy.page_cache == "drop":
             operations += drop_behind(policy, head)
         start = head.offset
@@ -110,8 +112,10 @@ class JobBuilder:
             start = 0
             durable, syncs = self._begin_segment(operations, buffers)
 
+        # `head.offset - start` is the size of the new segment's checkpoint, or else 0.
         entries = self._take(buffers, head.offset - start)
         frames = len(self.handles)
+        # Flushes that directly follow these records complete with this job, and force it to sync.
         flushes = self._queue.move_flushes(self.handles) if self._queue.items else 0
         assert self.handles, "a job carries at least one record"
         size = head.offset - start
@@ -127,6 +131,7 @@ class JobBuilder:
             # No sync is needed. At most, ask the kernel to start writing the dirty pages.
             operations += write_behind(policy, head, size)
         else:
+            # With O_DSYNC the write is its own sync. A job that only flushes has no write.
             write_is_synced = policy.sync == "o_dsync" and size > 0
             if not write_is_synced:
                 operations.append(self._chain.sync)
@@ -172,6 +177,7 @@ class JobBuilder:
             # The segment reuses an existing file. Stay within its allocated space, and leave some for a full disk.
             self.segment_end = self._reserve.opening_end()
         self._head.add_frame(segment.checkpoint.record(), buffers)
+        # Before the first segment, `durable_before` is 0. The position then advances without any sync.
         syncs_previous = durable_before > 0 and segment.durable > durable_before
         return segment.durable, int(syncs_previous)
 
@@ -191,7 +197,9 @@ class JobBuilder:
         if self._writes_max:
             records_max, _ = first_group(items, self._writes_max)
         start = head.offset
+        # The write begins `write_bytes` before `start`, and the job's limit of bytes counts from there.
         end_max = min(self.segment_end, start - write_bytes + self.job_bytes_max)
+        # A position has the segment's number in its high 32 bits, and the offset in its low ones.
         segment_start = head.number << 32
         sequence = head.sequence
         offset = start
@@ -214,6 +222,7 @@ class JobBuilder:
                 entries += self._index_record(record, fields, handle, position)
             elif kind == _SEAL:
                 self._must_sync = True
+                # The queue counts a SEAL as a reason to write at once, and this one has left the queue.
                 self._queue.urgent -= 1
             length = FRAME_BYTES_MIN + body_bytes
             buffers.append(frame_head(head.uid, sequence, head.durable, length, record.header))

@@ -196,14 +196,19 @@ class Log:
         """
         self._fs = fs
         self._lock = lock
+        """The directory's lock file, which keeps other writers out until the log is closed."""
         self._runner = runner
+        """Performs the committer's jobs on the disk for the driver, and counts them."""
         self._committer = runner.committer
         self._reader = SegmentReader(fs, directory, runner.io.deleter)
         self._closed = False
         self._missing = missing
+        """The features that the policy asked for and the file system lacks, each with its replacement."""
         self._saves_reserve = options.saves_reserve
+        """Whether to leave out the SEAL record at a clean stop if the disk is full and little of the reserve is
+        left."""
         self.look_at_disk()  # before the driver, which prepares space at once
-        # No thread can start while Python exits.
+        # No thread can start while Python exits, so the caller then writes ("inline").
         driver_name: DriverName = "inline" if is_finalizing() else self.policy.driver
         make_driver = options.make_driver or _DRIVERS[driver_name]
         self._driver = make_driver(runner, self._report_completed)
@@ -227,6 +232,7 @@ class Log:
         _check_open_arguments(fs, identity, options)
         directory = as_path("directory", directory)
         fs.mkdirs(directory)
+        # If a step fails, `undo` closes what the earlier steps have opened. `pop_all` cancels that on success.
         with ExitStack() as undo:
             lock = fs.lock(f"{directory}/{LOCK_NAME}")
             undo.callback(lock.release)
@@ -245,6 +251,7 @@ class Log:
             policy, missing = with_fallbacks(options.policy, capabilities)
             committer = _committer_at(found, identity, replace(options, policy=policy))
             io = SegmentIO(fs, directory, policy)
+            # A real disk can take seconds to delete a file, so a separate thread does that.
             if getattr(fs, "has_slow_unlink", False):
                 io.deleter = Deleter(fs, directory)
                 undo.callback(io.deleter.close)
@@ -252,6 +259,8 @@ class Log:
             runner = JobRunner(committer, io, options.clock)
             log = cls(fs, directory, lock, runner, options=options, missing=missing)
             undo.callback(log._driver.close)
+            # Normally each start writes an OPEN record. An existing log (`found.number` is its last segment) only syncs
+            # instead if its owner wants to save the last of the reserve.
             if options.saves_reserve and found.number and log.is_reserve_low:
                 log.flush(OWN_RECORD)  # an OPEN record at each start would use up the reserve
             else:
@@ -303,6 +312,7 @@ class Log:
         queued = committer.queue.queued_bytes
         if queued and queued + len(batch.body) > committer.policy.queue_bytes_max:
             return None
+        # `insist` skips the committer's own checks of the record and of the queue's size.
         handle = self._driver.submit(partial(committer.insist, (batch,), None))
         return handle, first
 
@@ -318,6 +328,7 @@ class Log:
             try:
                 return self._committer.insist(records, None)
             finally:
+                # A Ctrl-C may come before or after the queueing. Only the queue's size tells which.
                 if self._committer.queue.queued_bytes > bytes_before:
                     on_queued()
 
@@ -416,6 +427,7 @@ class Log:
             # Rule out two harmless causes before reporting corruption: the log's thread may have
             # released the segment during the read, or the caller may have named the wrong group.
             self._check_readable(ref)
+            # Iterate over a copy, because the log's thread may add a group meanwhile.
             groups = self._committer.groups.copy()
             owners = [
                 owner for owner, log in groups.items() if log.by_base.get(ref.base_index) == ref
@@ -578,6 +590,7 @@ class Log:
                 return False
             head = self._committer.head
             is_running = self._committer.state is CommitterState.RUNNING
+            # A clean stop needs a log that is neither full nor poisoned, and that is synced up to its end.
             if not is_running or head.durable != head.position:
                 return False
             return self._write_sealed(head.position)
@@ -709,6 +722,7 @@ def _committer_at(found: Recovered, identity: LogIdentity, options: OpenOptions)
         head.number = found.number
         head.uid = found.uid
         head.offset = offset_of_position(found.end)
+        # The whole file of the current segment is allocated already. `sizes` keeps only the older segments.
         head.filled_to = sizes.pop(found.number)
         head.durable = found.end
         head.oldest = min(found.segments)

@@ -59,7 +59,7 @@ class PipelineDriver:
         self._lock = Mutex()
         self._condition = threading.Condition(self._lock)
         self._written: deque[_Written] = deque()
-        """At most `JOBS_MAX` jobs, oldest first."""
+        """The jobs that are written and wait for the syncing thread, oldest first; at most `JOBS_MAX`."""
         self._closing = False
         self._is_sleeping = False
         """Whether the writing thread has found no job under way or due, and no call has woken it since."""
@@ -71,6 +71,7 @@ class PipelineDriver:
         ]
         for thread in self._threads:
             thread.start()
+        # When Python exits, give the threads a moment to finish their work.
         settle_at_exit(self)
 
     def submit(self, submit: Callable[[], AppendHandle]) -> AppendHandle:
@@ -142,6 +143,7 @@ class PipelineDriver:
         while (job := self._await_job()) is not None:
             started_ns = runner.clock()
             operations, sync = split_sync(job)
+            # Both calls return None on success, so the second runs only if the writes have succeeded.
             failure = runner.perform_each(operations) or self._open_for(sync)
             victims: list[AppendHandle] = []
             with self._condition:
@@ -174,6 +176,7 @@ class PipelineDriver:
                 # A closing log passes None, so that the committer does not wait for more records.
                 now_ns = None if self._closing else runner.clock()
                 job = runner.committer.next_job(now_ns)
+                # At exit, Python waits for this flag. It stays False while any job is still being written or synced.
                 self._is_sleeping = not runner.committer.has_job
                 if job is not None:
                     return job
@@ -200,6 +203,7 @@ class PipelineDriver:
                 # Finishing the newest job also finishes all jobs before it.
                 handles = runner.finish(jobs[-1], failure)
                 if failure is None:
+                    # Each job counts its own sync. Subtract those that the shared sync has replaced.
                     skipped = len(requested) - len(performed)
                     syncs = sum(job.syncs for job in jobs) - skipped
                     runner.count(jobs, syncs, runner.clock() - waiting[0].started_ns)

@@ -101,6 +101,7 @@ def open_wal(
     check_filesystem(fs)
     advice = "give open_wal a directory of its own"
     for inner in ("wal", "n1/wal"):  # where a node and a cluster keep their logs
+        # Every log has a lock file. Refuse to create a new log in the directory of a node or a cluster.
         if fs.exists(f"{path}/{inner}/{LOCK_NAME}") and not fs.exists(f"{path}/{LOCK_NAME}"):
             raise IdentityMismatchError(f"{path} already holds a log in {inner}/; {advice}")
     try:
@@ -139,14 +140,18 @@ class Wal:
         self._closed_reason = ""
         """Why the log takes no more calls; empty while it is open."""
         self._records = Records(log, fs, trimmed, self._check_open)
+        """Knows which indexes are readable, and reads their records."""
         self._guard = FileGuard(log, fs, self._records)
+        """Notices if the log's file is deleted, and keeps the bookmark file up to date."""
         self._submitted: AppendHandle | None = None
-        """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
+        """The handle of the newest `submit`, kept so that a later call can report its failure. One handle is enough,
+        because the failure of an earlier `submit` also fails all that are queued behind it."""
         if self._records.trimmed > log.group(GROUP).last_index:
             # The log ends before the trimmed index, because a power cut or an old repair has lost trimmed records.
             # The release moves its end forward, so that their indexes are not used again.
             log.release(GROUP, self._records.trimmed, TERM)
         self._guard.check_file()
+        # A forked child uses this set to close the logs that it has inherited.
         _open_logs.add(self)
 
     def __enter__(self) -> Self:
@@ -308,10 +313,12 @@ class Wal:
             _open_logs.discard(self)
             self._records.wake_readers()
             self._guard.close()
+            # To seal is to mark a clean stop on the disk. A log that has failed must not claim one.
             is_sealed = self._guard.failure is None and self.raw.seal_and_close()
             self.raw.abort()  # does nothing if `seal_and_close` has run
         if failure is None:
             return
+        # The flush has failed. Raise that only if it tells the caller of a loss that no other call has reported.
         if isinstance(failure, LostLogError):
             must_report = not was_loss_reported
         else:
@@ -340,6 +347,7 @@ class Wal:
                     self._check_writable()
                 if self._submitted is not None:
                     self._check_submitted()
+                # None means that the queue is full. The loop then waits for it to empty, and tries again.
                 queued = self.raw.append_entries(GROUP, TERM, entries)
                 if queued is not None:
                     if not is_awaited:
@@ -355,9 +363,11 @@ class Wal:
         with self._locked():
             self._check_writable()
             self._retry_for_space()
+            # A flush completes only after everything before it, so it shows whether the disk takes writes.
             probe = self.raw.flush()
         with suppress(DiskFullError):
             self._wait(probe, deadline_ns)
+        # Either the reserve could not be refilled, or the queued records could not be written.
         if self.raw.disk_full or not probe.complete:
             raise self._no_space("this call stored nothing")
 
@@ -393,6 +403,7 @@ class Wal:
             boundary = first_kept - 1
         records = []
         if boundary < index:
+            # The vote (0) is unused. The index goes into the field for the group's configuration.
             records.append(hard_state_record(GROUP, TERM, 0, index.to_bytes(8, "little")))
         # Write a release if it is the only record of this trim, or if it drops more than earlier releases did.
         if boundary == index or boundary > self.raw.group(GROUP).released_index:
@@ -421,6 +432,7 @@ class Wal:
 
     def _acknowledge(self, handle: AppendHandle, last: int, deadline_ns: int | None) -> None:
         """Wait for a handle, then show the records up to `last` to readers. Raise if the write fails."""
+        # `remaining` counts the records that are not stored yet. It stays above 0 if the write has failed.
         if handle.remaining:
             try:
                 self._wait(handle, deadline_ns)
@@ -490,6 +502,8 @@ class Wal:
                     self.raw.retry()  # the log's thread is stopped, so the caller writes
                 if not self.raw.waits_for_space:
                     continue
+                # The retry has not helped. Take the queued appends back, which fails their handles. A write that has
+                # begun cannot be taken back, and neither can a trim.
                 if has_retried:
                     has_withdrawn = self.raw.withdraw(self._no_space("this call stored nothing"))
                     if not has_withdrawn:
@@ -573,7 +587,7 @@ class PendingAppend:
     """Records that `Wal.submit` has queued."""
 
     def __init__(self, wal: Wal, handle: AppendHandle, indexes: range) -> None:
-        """Use `Wal.submit`."""
+        """Use `Wal.submit`. `handle` tracks the write, and `indexes` are those that the records will have."""
         self._wal = wal
         self._handle = handle
         self._indexes = indexes
@@ -601,6 +615,7 @@ def _disown_after_fork() -> None:
     """
     while _open_logs:
         wal = _open_logs.pop()
+        # Another thread may have held the lock at the fork, and that thread does not exist in the child.
         wal._lock = Mutex()
         wal._closed_reason = "the log belongs to the parent process; open a log after the fork"
         wal.raw.disown()

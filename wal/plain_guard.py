@@ -36,7 +36,9 @@ class FileGuard:
         self._log = log
         self._records = records
         self._watch = SegmentWatch("the program")
+        """Checks that the current segment's file still exists. Its error calls the log's owner "the program"."""
         self._check_at_ns = 0
+        """The monotonic time from which the next acknowledgement checks the file again."""
         self._bookmark = BookmarkFile(fs, log.directory)
         self._noted_end = 0
         """The durable position that was last written to the bookmark."""
@@ -97,6 +99,7 @@ class FileGuard:
             if is_no_space(error):
                 return False
             raise self.fail(error.strerror or str(error)) from error
+        # The next open may find the new index even if the sync fails, so the records count as trimmed already.
         self._records.trimmed = index
         try:
             self._bookmark.sync()

@@ -43,6 +43,7 @@ class Records:
         self.waiters: set[threading.Lock] = set()
         """One held lock for each `read_next` that waits."""
         self._lost = group.lost
+        """The ranges of indexes whose records a repair could not restore, in ascending order."""
         self._check_open = check_open
         self._reader = BatchReader(fs, log.directory, self._position_before, lambda: self.trimmed)
 

@@ -120,6 +120,7 @@ class SyncPolicy:
             if (value := getattr(self, name)) not in choices:
                 raise ValueError(f"{name}: {value!r} is not one of {choices}")
         self._check_numbers()
+        # A segment has at least four blocks of 4 KiB, and at most 2 GiB, so that its offsets fit into 32 bits.
         if not _ALIGNMENT * 4 <= self.segment_bytes <= _SEGMENT_MAX:
             raise ValueError(f"segment_bytes: {self.segment_bytes} is out of range")
         # If the step has its default value and that exceeds a segment, shrink it instead of refusing it.
@@ -151,6 +152,7 @@ class SyncPolicy:
     def _check_numbers(self) -> None:
         """Convert every numeric field to an integer. A float such as 1e6 would otherwise fail on the log's thread."""
         for name in (setting.name for setting in fields(SyncPolicy)):
+            # The fields in `_CHOICES` are words, and all others are numbers. The class is frozen, hence `object`.
             if name not in _CHOICES:
                 object.__setattr__(self, name, as_count(name, getattr(self, name)))
 
@@ -273,6 +275,7 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
         raise wrong_type("text", "a str", text)
     base = base or SyncPolicy()
     changes: dict[str, int | str] = {}
+    # Whether the text has its own `fill_step_bytes=…`, and not only a preset's.
     has_step = False
     for word in filter(None, (part.strip() for part in text.split(","))):
         name, is_field, value = (part.strip() for part in word.partition("="))

@@ -50,9 +50,10 @@ class SparePool:
         self.reserve_bytes = policy.reserve if recycles else 0
         """The log keeps this many bytes prepared ahead of the head."""
         self.segment_bytes = policy.segment_bytes
-        """Maximum length of a segment. It is below the policy's value while the disk has little space.
-        Any thread."""
+        """Maximum length of a segment. It is below the policy's value while the disk has little space. Any thread may
+        change it, through `fit`."""
         self.fill_step_bytes = policy.fill_step_bytes
+        """How many bytes the current segment's file grows by at a time. It is the reserve's size without room."""
         self.has_room = True
         """Whether the disk has free space for the writes of clients."""
         self.bytes = 0
@@ -61,7 +62,7 @@ class SparePool:
         self._spares: deque[Spare] = deque()
         self._spares_max = policy.spare_segments_max if recycles else 0
         self._spares_kept = self._spares_max
-        """The limit in force. It is lower while the disk has no room."""
+        """How many spares the pool may hold at present. That is below `_spares_max` while the disk has no room."""
 
     def __len__(self) -> int:
         """Return how many spares there are."""
@@ -75,6 +76,7 @@ class SparePool:
         """
         policy = self.policy
         self.has_room = room > 0
+        # A segment may take 1/32 of the room, rounded down to a power of two: 100 MiB of room give segments of 2 MiB.
         share = room // SEGMENTS_IN_ROOM
         power_of_two = (1 << share.bit_length()) // 2  # the largest one up to `share`
         self.segment_bytes = min(policy.segment_bytes, max(SEGMENT_BYTES_MIN, power_of_two))

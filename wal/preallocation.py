@@ -63,6 +63,7 @@ def drop_behind(policy: SyncPolicy, head: Head) -> Sequence[Operation]:
     if policy.page_cache != "drop" or durable_bytes < 0:
         return ()
     begin = head.dropped_to
+    # Round down to whole pages, because the next write continues in the last, partly filled one.
     end = durable_bytes // _PAGE_BYTES * _PAGE_BYTES
     if end - begin < DROP_STEP_BYTES:
         return ()
@@ -86,4 +87,5 @@ def write_behind(policy: SyncPolicy, head: Head, size: int) -> Sequence[Operatio
         return ()
     dirty = head.dirty
     head.dirty = 0
+    # The dirty bytes are the last ones before the end of the log.
     return (StartWriteback(segment_name(head.number), head.offset - dirty, dirty),)

@@ -116,6 +116,7 @@ def read_frames(
     padded = 8  # the length of the last frame, with its padding
     crc = checksum.function()
     while offset + FRAME_BYTES_MIN <= size:
+        # The file is read in chunks. Fetch the next one if this frame's headers are not wholly in the current one.
         if offset + FRAME_BYTES_MIN > chunk_start + len(chunk):
             # Read a multiple of the last frame's length, so that frames of equal length are not split.
             wanted = max(chunk_bytes // padded * padded, FRAME_BYTES_MIN)
@@ -146,6 +147,7 @@ def read_frames(
                 raise FrameError("padding is not zero")
         except FrameError as error:
             stop.cause = error.with_traceback(None)  # the traceback would keep the chunk in memory
+            # If the invalid bytes begin with this segment's uid, they are a damaged frame, and not old data.
             stop.ours = int.from_bytes(chunk[at : at + _UID_BYTES], "little") == uid
             break
         uid = frame_uid
@@ -173,6 +175,7 @@ def scan_frames(
         chunk = file.pread(CHUNK_BYTES, offset)
         if rest is not None and rest.blank:
             rest.blank = chunk.count(0) == len(chunk)
+        # The magic number begins the record header, which follows the frame's prefix of 32 bytes.
         magic_at = chunk.find(_MAGIC_BYTES, PREFIX_BYTES)
         while magic_at >= 0:
             begin = magic_at - PREFIX_BYTES

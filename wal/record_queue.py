@@ -43,9 +43,10 @@ class RecordQueue:
         self.queued_bytes = 0
         """Bytes of frames that were submitted and are not complete, including those in a job."""
         self.unbuilt_bytes = 0
-        """Bytes of the frames in `items`."""
+        """Bytes of the frames in `items`: the part of `queued_bytes` that no job has taken yet."""
         self.urgent = 0
-        """Flushes and seals in `items`. While there is one, no record waits for a larger group."""
+        """How many flushes and SEAL records (clean stops) are in `items`. While there is one, the queue is written at
+        once, and does not wait for more records to share the sync."""
         self._groups = groups
         self._bounds = {
             group: (log.released_index, log.last_index + 1) for group, log in groups.items()
@@ -65,6 +66,7 @@ class RecordQueue:
         """
         new_items: list[Queued] = []
         new_bounds: dict[int, tuple[int, int]] = {}
+        # Group → the headers of its queued records. `new_items` and `new_bounds` apply only if all records pass.
         unwritten: dict[int, list[Fields]] = {}
         is_copy = handle.again
         for record in handle.records:
@@ -74,6 +76,8 @@ class RecordQueue:
                 raise ValueError(
                     f"a header declares {size} bytes, but its body has {len(record.body)}"
                 )
+            # Only batches, truncations and releases have indexes to check. `bounds_after` refuses a copy of any other
+            # kind.
             if is_copy or kind in _INDEXED:
                 bounds = new_bounds.get(group) or self._bounds.get(group, _EMPTY_BOUNDS)
                 released, next_index = bounds

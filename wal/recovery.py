@@ -176,6 +176,7 @@ def cut(fs: Filesystem, found: Recovered, reserve_bytes: int = 0) -> None:
             # After a failed fsync, the last frames may be only in the page cache, where a sync would skip them.
             _rewrite_unproved(file, found)
             end = offset_of_position(found.end)
+            # Keep the valid frames and up to `reserve_bytes` after them, but never extend the file.
             new_size = max(end, min(file.size(), end + reserve_bytes))
             file.zero_fill(end, new_size - end)
             file.truncate(new_size)
@@ -226,18 +227,23 @@ class _Recovery:
     ) -> None:
         self._on_progress = on_progress
         self._read_bytes = 0
+        """The bytes of the segments that are completely read, for `on_progress`."""
         self._all_bytes = 0
+        """The size of all segment files, for `on_progress`."""
         self._make_group = make_group
         self._fs = fs
         self._directory = directory
         self._groups: dict[int, GroupLog] = {}
         self._found = Recovered(directory, self._groups, identity)
+        """The result, which is filled in as the segments are read."""
         self._stop = Stop()
         """Why the reading of the last segment ended."""
         self._checkpoint_stop = Stop()
         """Why the last segment has no checkpoint of its own, if it has none."""
         self._recycled = False
+        """Whether the segment that was read last reuses a file, so that old data may follow its frames."""
         self._sealed_end: int | None = None
+        """Where the log ended at its clean stop, according to the file SEALED; None without that file."""
 
     def run(self) -> Recovered:
         """Read the segments from the oldest to the newest, then check that nothing durable is missing."""
@@ -346,6 +352,7 @@ class _Recovery:
             size = file.size()
             for frame in read_frames(file, number, self._stop):
                 found.frames += 1
+                # Report the progress about once per MiB.
                 if frame.position >= report_at:
                     report_at = frame.position + CHUNK_BYTES
                     self._report_progress(offset_of_position(frame.position))
@@ -362,6 +369,7 @@ class _Recovery:
                     except FrameError as error:
                         raise self._corrupt(frame.position, str(error), cause=error) from None
         if frame is None:
+            # `_checkpoint_of` has just read the first frame, so the file has changed or the disk is unreliable.
             reason = f"the checkpoint could not be read a second time: {self._stop.reason}"
             raise self._corrupt(position_at(number, 0), reason, cause=self._stop.cause)
         found.uid = frame.uid
@@ -417,6 +425,7 @@ class _Recovery:
         found.unstarted = (number,)
         if later:
             raise self._ends_too_early(position_at(later[0], 0))
+        # No segment precedes this one, although numbers start at 1. So the earlier ones were released.
         if not found.end and number != 1:
             raise self._corrupt(
                 begin, f"{self._checkpoint_stop.reason}; all earlier segments are missing"
@@ -461,6 +470,7 @@ class _Recovery:
         unstarted segment.
         """
         found = self._found
+        # If the log has no valid segment, `number` and `end` are 0, and the tail begins in the unstarted one.
         first = found.number or found.unstarted[0]
         file_bytes = sum(self._size_of(number) for number in {first, *found.unstarted})
         position = found.end or position_at(first, 0)
@@ -474,6 +484,7 @@ class _Recovery:
         result.
         """
         found = self._found
+        # A log without a valid segment has no known owner (None), so only the check of its end applies.
         if found.identity not in (None, bookmark.owner):
             raise ForeignBookmarkError(
                 f"{self._directory}: {BOOKMARK_NAME} belongs to another log; move it back to that log"
@@ -501,6 +512,7 @@ class _Recovery:
         durable.
         """
         found = self._found
+        # `ours`: the invalid bytes at which reading stopped begin with this segment's uid.
         trace = _Trace(touched=self._stop.ours)
         rest = Rest()
         if not found.end:
@@ -527,6 +539,7 @@ class _Recovery:
         found = self._found
         trace = _Trace()
         (number,) = found.unstarted
+        # If this is the log's only segment, `found.end` is 0, and the log ends at the start of this file.
         log_end = found.end or position_at(number, 0)
         with closing(self._fs.open_read(self._path(number))) as file:
             for offset, prefix in scan_frames(file, 0):
@@ -546,7 +559,9 @@ class _Recovery:
         found = self._found
         stop = self._stop
         sealed = "" if self._sealed_end is None else "; the log was stopped cleanly"
+        # The proof is a later frame or segment (`evidence`), or the end position that a clean stop has recorded.
         segment_of_proof = number_of_position(max(evidence or 0, self._sealed_end or 0))
+        # Not `touched` means that the log wrote nothing after the last valid frame, so that segment looks complete.
         if segment_of_proof > found.number and not self._trace_head().touched:
             if not found.unstarted:
                 reason = f"{segment_name(found.number + 1)} is missing{sealed}"

@@ -58,6 +58,7 @@ class Reserve:
         self._queue = queue
         self._groups = groups
         self._long_bytes = max(LONG_BYTES, 2 * pool.reserve_bytes)
+        """On a disk without room, a segment whose file is longer than this ends early, so that it can be released."""
         self.cramped = False
         """Whether the disk had no space for the reserve."""
         self.holds_back = False
@@ -65,15 +66,16 @@ class Reserve:
         self.ending = -1
         """The number of a segment that the log's owner wants to end early. Any thread may set it."""
         self._overflows = False
-        """Whether more is queued than prepared, as `admit` found it."""
+        """Whether the queued records exceeded the prepared space at the last call of `admit`."""
         self._may_grow = True
         """Whether to try to prepare space. False from a failure until `retry`."""
         self._wanted_end = 0
         """The offset up to which the current segment should be prepared."""
         self._segment_bytes = 0
-        """The pool's value as `is_short` read it. Another thread may change that before `grow`."""
+        """The size limit of a segment, as `is_short` read it from the pool. `grow` must use the same value, although
+        another thread may change the pool's meanwhile."""
         self._write_bytes = 0
-        """Size of the next write, or else of the last one."""
+        """Size of the next write, or else of the last one. It decides whether to write zeros or only reserve blocks."""
         self._growing: int | Spare | None = None
         """What the job under way prepares: up to where the current segment is filled, or a spare file."""
 
@@ -98,6 +100,8 @@ class Reserve:
         owner_ends_it = self.ending == head.number and pool.has_room and not self.cramped
         if owner_ends_it and (not has_reserve or self._fits_spare()):
             return 0
+        # Stay within the prepared space if the disk is full, or if `grow` is what extends this file. A new, empty file
+        # has no prepared space yet (`filled_to` is 0), so its first write may extend it.
         if self.cramped or (has_reserve and head.filled_to):
             return self.prepared_end()
         # If the file is prepared beyond the size of a segment, use all of it.
@@ -114,6 +118,7 @@ class Reserve:
             return min(head.filled_to, head.offset + self._next_bytes())
         if self.cramped and not self._pool and self._is_batch_next():
             # This is the last prepared space. If batches used it all, no release could free any.
+            # So keep 1/512 of the reserve: 4 KiB by default, which holds about 40 releases.
             kept_bytes = max(_RELEASES_BYTES_MIN, self._pool.reserve_bytes // _RELEASES_SHARE)
             return head.filled_to - kept_bytes
         return head.filled_to
@@ -151,6 +156,7 @@ class Reserve:
         size = self._next_bytes()
         if 2 * size > self.ahead:
             return False
+        # It fits into the current segment, or into a spare file with 1/32 of the reserve left after a batch.
         return self._head.offset + size <= self.prepared_end() or self._fits_spare(_CRAMPED_SHARE)
 
     def _move_release_to_front(self) -> bool:
@@ -164,6 +170,7 @@ class Reserve:
             _, (kind, group, _, _, index, _), handle = item
             if kind == Kind.RELEASE and group not in blocked_groups and len(handle.records) == 1:
                 log = self._groups.get(group)
+                # `last_index` covers only the batches that have left the queue, so none of these entries still waits.
                 if log is not None and index <= log.last_index:
                     del self._queue[place]
                     self._queue.appendleft(item)
@@ -216,16 +223,20 @@ class Reserve:
         next_bytes = self._next_bytes()
         # The whole reserve should be prepared, and half of it must remain after a large write.
         half_reserve = pool.reserve_bytes // 2
+        # Half of the reserve must remain after the next write, and at least the whole reserve must be prepared. With a
+        # reserve of 2 MiB, a small write wants 2 MiB ahead, and a write of 5 MiB wants 6 MiB.
         self._wanted_end = head.offset + half_reserve + max(half_reserve, queued_bytes, next_bytes)
         if self._wanted_end > head.filled_to:
             segment_can_grow = head.filled_to < self._segment_bytes
             # Extend the current segment, or else create a spare file for the next one.
             if segment_can_grow or not pool:
                 return True
+            # A spare file exists. It must grow if the next record has to go there, and does not fit.
             needs_next_segment = head.offset + next_bytes > head.filled_to
             if needs_next_segment and not self._fits_spare():
                 return True
         else:
+            # Enough is prepared here. But a long segment, or one that the owner wants ended, may end at any time.
             may_end_early = head.filled_to > self._long_bytes or self.ending == head.number
             if may_end_early and not pool:
                 return True  # its successor needs a spare file
@@ -242,6 +253,7 @@ class Reserve:
         head = self._head
         pool = self._pool
         if head.filled_to < min(self._wanted_end, self._segment_bytes):
+            # Grow by at least one step, so that such jobs are rare, but not beyond the size limit of a segment.
             end = max(self._wanted_end, head.filled_to + pool.fill_step_bytes)
             end = min(end, self._segment_bytes)
             self._growing = end
@@ -264,6 +276,7 @@ class Reserve:
         growing = self._growing
         if growing is None:
             return
+        # `grow` creates a spare only if the pool is empty. Otherwise it has extended the first one.
         if isinstance(growing, Spare) and self._pool:
             self._pool.resize_first(growing.size)
         elif isinstance(growing, Spare):

@@ -55,6 +55,7 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
     with closing(fs.open_read(path)) as file:
         # Read one byte more than expected, to notice a file that is too long.
         content = file.pread(_BODY.size + _CRC.size + 1, 0)
+    # The file got its name only after its content was synced, so a crash cannot have left it empty.
     if not content:
         raise CorruptLogError(
             directory,

@@ -167,6 +167,7 @@ def decode_checkpoint(body: Buffer) -> SegmentCheckpoint:
             groups.append(group)
     except error as problem:
         raise FrameError(f"CHECKPOINT: {problem}") from None
+    # A newer format was refused above, and an older one does not exist. No bytes may follow the last group.
     if version != FORMAT or offset != len(body):
         raise FrameError("CHECKPOINT: malformed body")
     identity = LogIdentity(cluster_id, node)

@@ -95,11 +95,13 @@ class SegmentChain:
         operations.append(SyncDir())
         self.sync = Sync(name)
         self.needs_space_check = True
+        # A spare that was only created as a reserve holds zeros. A recycled one may hold old frames.
         is_recycled = spare is not None and spare.recycled
         if is_recycled:
             self.recycled += 1
 
         head.move_to_segment(number, self._draw_uid(), filled_to=0 if spare is None else spare.size)
+        # This is the log's first segment.
         if not previous:
             head.oldest = number
             head.durable = position_at(number, 0)
@@ -107,6 +109,7 @@ class SegmentChain:
         checkpoint = SegmentCheckpoint(
             self.identity, number, previous, previous_end, is_recycled, groups
         )
+        # Once the operations have run, the previous segment is durable to its end.
         durable = max(head.durable, previous_end)
         return NewSegment(operations, checkpoint, durable, uses_spare=spare is not None)
 

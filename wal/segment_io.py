@@ -61,17 +61,22 @@ class SegmentIO:
     def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
         """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`)."""
         self.zeros = ZeroCost()
-        """If the caller reports its syncs here, no more zeros go to a disk that is too slow for them."""
+        """Measures how much the zeros that prepare a file delay its syncs. The caller reports the time of each sync to
+        it. If the disk is too slow, blocks are only reserved for a while."""
         self.deleter: Deleter | None = None
         """With one, an `Unlink` only turns a segment into a spare file, and does not wait for the deletion."""
         self._fs = fs
         self._directory = directory
         self._file: File | None = None
         self._name = ""
+        """The name of the open `_file`; empty if none is open."""
         self._mode = _PLAIN
         self._full_sync = False
+        """Whether to sync with fsync instead of fdatasync."""
         self._needs_zeros = policy is not None and policy.prepare == "zero_fill"
+        """Whether the policy demands written zeros, however slow the disk is."""
         self._tunable = fs if isinstance(fs, TunableFilesystem) else None
+        """`fs`, if it can open files with O_DIRECT or O_DSYNC; else None."""
         if policy is not None:
             self._mode = FileMode(direct=policy.io == "direct", dsync=policy.sync == "o_dsync")
             self._full_sync = policy.sync == "fsync"
@@ -209,6 +214,7 @@ class SegmentIO:
             try:
                 self._rename(name, spare_name(number))
             except OSError as error:
+                # A new name may need space in the directory. Removing the file directly needs none.
                 if is_no_space(error):
                     return False
                 raise
@@ -227,6 +233,7 @@ def _reserve_zeros(file: File, begin: int, end: int) -> None:
 
     Old data in the file must be overwritten. Beyond its end, reserved blocks read as zeros without a write.
     """
+    # The end of the file, clamped to the range: old data lies before it, and nothing after it.
     old_data_end = min(max(begin, file.size()), end)
     if begin < old_data_end:
         file.zero_fill(begin, old_data_end - begin)

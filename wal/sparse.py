@@ -48,6 +48,7 @@ class SparseGroupLog(GroupLog):
     def span_of(self, index: int) -> _Span | None:
         """Return the span that contains the written entry `index`; None if that span was released."""
         spans = self._spans
+        # `after` counts the spans that begin at or before `index`. The last of these contains it.
         after = bisect_right(spans, index, key=_BASE_INDEX)
         return spans[after - 1] if after else None
 
@@ -74,9 +75,12 @@ class SparseGroupLog(GroupLog):
         """
         if not ref.size:
             self.lost += (range(ref.base_index, ref.last_index + 1),)
+        # Shifting a position by 20 bits gives the number of its MiB, and by 10 bits that of its KiB. `_marked` is the
+        # position of the last batch that was indexed.
         is_new_span = ref.position >> _SPAN_BITS != self._marked >> _SPAN_BITS
         if is_new_span or not self._spans:
             GroupLog.place(self, ref)
+            # A mark is relative to the span's first batch, so the mark of that batch is 0.
             self._spans.append(_Span(ref.base_index, ref.position, array("Q", [0])))
             self._marked = ref.position
         elif ref.position >> _MARK_BITS != self._marked >> _MARK_BITS:
@@ -100,8 +104,9 @@ class SparseGroupLog(GroupLog):
             self.last_index = index
             first_kept = len(self._spans)
         else:
-            # Keep the span that contains the first live entry.
+            # Keep the span that contains the first live entry, `index + 1`: the last span that begins at or before it.
             first_kept = max(0, bisect_right(self._spans, index + 1, key=_BASE_INDEX) - 1)
         for span in self._spans[:first_kept]:
             self._leave(self.by_base.pop(span.base_index))
+        # Replace the list instead of changing it, because other threads may be searching it.
         self._spans = self._spans[first_kept:]

@@ -25,10 +25,12 @@ class ZeroCost:
 
     def __init__(self) -> None:
         self.timed_bytes = 0
-        """The zeros whose cost is not known yet. While there are any, the caller reports each sync."""
+        """The size of the last write of zeros, until its cost is known; then 0. Meanwhile the caller reports each sync
+        to `synced`."""
         self._with_zeros_ns: int | None = None
         """The time of the first sync after these zeros."""
         self._slow_steps = 0
+        """How many steps in a row were slow. A step is one write of zeros that extends the segment's file."""
         self._pause_bytes = 0
         """Bytes that are still only reserved, before zeros are tried again."""
 
@@ -56,6 +58,7 @@ class ZeroCost:
             self._with_zeros_ns = took_ns
             return
         cost_ns = self._with_zeros_ns - took_ns
+        # A step is slow if it has cost more than 200 ms, and its zeros were also written at less than 20 MB/s.
         is_slow = cost_ns > max(SLOW_NS, SLOW_NS_PER_BYTE * self.timed_bytes)
         self._slow_steps = self._slow_steps + 1 if is_slow else 0
         self.timed_bytes = 0

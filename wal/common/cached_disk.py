@@ -57,14 +57,18 @@ class CachedDisk:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
+        """The limits of the emulated disk."""
         self.device = Device()
+        """Tracks until when the disk is busy, and counts its use."""
         self._dirty: dict[Hashable, set[int]] = {}
+        """File → the numbers of its dirty pages. `_dirty_pages` is their total count."""
         self._dirty_pages = 0
         self._backlog: dict[Hashable, Work] = {}
-        """Oldest first."""
+        """File → the writes that the disk performs while it is idle, oldest first."""
         self._idle_from = 0
-        """The backlog has had all idle time before this."""
+        """The time up to which the disk's idle periods have already been spent on the backlog."""
         self._read: dict[Hashable, set[int]] = {}
+        """File → the numbers of the pages that were read before. They are cached, so reading them again is free."""
 
     def change(self, now: int, disk: Disk) -> None:
         """Switch to the limits of `disk`, and forget all dirty pages and the backlog.
@@ -85,19 +89,22 @@ class CachedDisk:
         of the excess, but never for more than the whole excess.
         """
         self._use_idle_time(now)
+        # Count this file's pages anew, because some of those written may be dirty already.
         pages = self._dirty.setdefault(file, set())
         self._dirty_pages -= len(pages)
         pages.update(_pages(offset, size))
         self._dirty_pages += len(pages)
         dirty_ns = self.disk.busy_ns(self._dirty_pages * PAGE_BYTES)
-        dirty_ns_max = max(DIRTY_NS_MAX, self.disk.busy_ns(1))  # at least one operation
+        # Allow at least one operation, or a very slow disk would move every single write to the backlog.
+        dirty_ns_max = max(DIRTY_NS_MAX, self.disk.busy_ns(1))
         moved_ns = 0
         if dirty_ns > dirty_ns_max or self._dirty_pages > DIRTY_PAGES_MAX:
             for dirty_file in list(self._dirty):
                 self.write_back(now, dirty_file)
             moved_ns = dirty_ns
         excess_ns = sum(map(self._time_of, self._backlog.values())) - BACKLOG_NS_MAX
-        # Within the limit, `excess_ns` is not positive, so the result is empty.
+        # Within the limit, `excess_ns` is not positive, so the result is empty. Above it, waiting for `moved_ns` stops
+        # the backlog from growing, and another 1/64 of the excess shrinks it without one long stall.
         return self._take_backlog(min(excess_ns, moved_ns + excess_ns // _EXCESS_SHARE))
 
     def write_back(self, now: int, file: Hashable, unseen_bytes: int = 0) -> None:
@@ -156,6 +163,7 @@ class CachedDisk:
 
         The model has no background thread, so its methods call this first to catch up with the clock.
         """
+        # The device is idle once its last request has ended, but time that an earlier call has used cannot count again.
         idle_since = max(self._idle_from, self.device.free_ns)
         self._idle_from = max(self._idle_from, now)
         if self._backlog and (work := self._take_backlog(now - idle_since)):

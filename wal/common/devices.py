@@ -49,6 +49,7 @@ class Disk:
         the request takes one operation for each `OPERATION_BYTES` or part.
         """
         if operations is None:
+            # The two negations make the division round up.
             operations = -(-size // OPERATION_BYTES)
         bytes_ns = transfer_ns(size, self.bytes_per_s)
         operations_ns = round(operations * transfer_ns(1, self.iops))
@@ -106,10 +107,14 @@ class Device:
         self.free_ns = 0
         """When the data of all requests so far has been moved."""
         self._busy_until_ns = 0
+        """The end of the last busy interval. It is after `free_ns` while a disk only waits for a sync."""
         self._busy_ns = 0
+        """The total time of moving data or waiting for a sync. `_moving_ns` is only the first of these."""
         self._moving_ns = 0
         self._bytes = 0
         self._waits = 0
+        """How many requests were `delivered`. `_waited_ns` is the total delay that the model gave them, and `_late_ns`
+        is what the real machine added to that."""
         self._waited_ns = 0
         self._late_ns = 0
 
@@ -148,6 +153,7 @@ class Device:
         """Return the counters. Time that is still queued does not count as busy yet."""
         # Both totals grow when a request is queued, so subtract the part that lies in the future.
         moving_ns = self._moving_ns - max(0, self.free_ns - now)
+        # Moving data is part of being busy, so `max` keeps the difference, `syncing_ns`, from being negative.
         busy_ns = max(moving_ns, self._busy_ns - max(0, self._busy_until_ns - now))
         return DeviceUse(
             bytes=self._bytes,

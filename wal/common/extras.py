@@ -68,6 +68,7 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
 
     needed = _needed(extra, module)
     versions = _versions(needed)
+    # A version of None means that the package is missing.
     if None in versions.values() and _can_install(needed):
         if install and not os.environ.get(NO_INSTALL):
             _install(extra, needed)
@@ -132,6 +133,7 @@ def _requirements() -> list[tuple[Dependency, str]]:
         return []
     requirements = []
     for text, _, marker in lines:
+        # The name ends at the first character that a name cannot have: "grpcio" in "grpcio<2,>=1.66.2".
         package = re.split(r"[^\w.-]", text)[0]
         requirements.append((Dependency(package, text.strip()), marker))
     return requirements
@@ -145,6 +147,7 @@ def _reached_limit(marker: str) -> str | None:
     limit = re.search(r"python_version *< *['\"](.+?)['\"]", marker)
     if limit is None:
         return None
+    # Compare only the major and the minor version.
     is_too_new = list(sys.version_info[:2]) >= _release(limit[1])[:2]
     return limit[1] if is_too_new else None
 
@@ -187,6 +190,7 @@ def _needed(extra: str, module: str | None) -> Sequence[Dependency]:
     dependencies = declared().get(extra, ())
     if module is None or extra not in _COLLECTIONS:
         return dependencies
+    # A package is usually named like its module, with hyphens for underscores. The table has the exceptions.
     package = _PACKAGE_OF_MODULE.get(module, module.replace("_", "-"))
     return [dependency for dependency in dependencies if dependency.package == package]
 
@@ -249,6 +253,7 @@ def _install(extra: str, needed: Sequence[Dependency]) -> None:
         check=False,
     )
     if done.returncode != 0:
+        # Keep only the script's last error message, or its whole output if it has none.
         cause = done.stderr.rpartition("raftdeck: error: ")[2].strip()
         raise ExtraError(f"raftdeck needs its {_title(extra)}: {cause}")
 

@@ -20,6 +20,7 @@ class Mutex(RLock):  # type: ignore[misc]  # CPython allows subclasses, and only
         try:
             return self.acquire()
         except BaseException:
+            # The signal may have come during the wait or after the acquisition. Only the owner tells which.
             if is_owned():
                 self.release()
             raise

@@ -66,8 +66,11 @@ class RecentTimes:
 
     def __init__(self) -> None:
         self._slot = 0
+        """The number of the current half second, which is called a slot."""
         self._counts: dict[int, int] = {}
+        """The histogram of the current slot: rounded duration in ns → how often it occurred."""
         self._slots = {self._slot: self._counts}
+        """Slot number → its histogram, for at most the last four slots."""
 
     def add(self, elapsed_ns: int, now_ns: int, count: int = 1) -> None:
         """Count the duration `elapsed_ns`, `count` times, in the histogram of the half second that contains `now_ns`.
@@ -75,7 +78,8 @@ class RecentTimes:
         Such a half second is a *slot*. When a new slot begins, the slots older than two seconds are dropped.
         """
         dropped_bits = elapsed_ns.bit_length() - _BITS_KEPT
-        if dropped_bits > 0:  # round down to a bucket of the histogram
+        # Keep only the 7 highest bits. Similar durations then share a bucket, and each is at most 1.6 % too low.
+        if dropped_bits > 0:
             elapsed_ns = (elapsed_ns >> dropped_bits) << dropped_bits
         slot = now_ns // _SLOT_NS
         if slot == self._slot:

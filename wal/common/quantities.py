@@ -80,6 +80,7 @@ _UNITS_BY_WORD: Final[Mapping[str, Unit]] = {
 def unit_in_name(name: str) -> Unit:
     """Return the unit that a name states: "ms" for `election_ms_min`. Without one it is a count."""
     words = re.split(r"[-_]", name.lower())
+    # This unit is spelled in three words, and the search below would stop at its "mb".
     if words[-3:] == ["mb", "per", "s"]:
         return "MB/s"
     return next((_UNITS_BY_WORD[word] for word in words if word in _UNITS_BY_WORD), "count")
@@ -120,6 +121,7 @@ def _value_of(text: str, kind: _Kind, base: str) -> Fraction | None:
     """Return the value of a text such as "1m 30s" in the unit `base`; None if the text is not valid."""
     if len(text) > TEXT_LENGTH_MAX:
         return None
+    # Each part is a number and its unit: "1m 30s" gives [("1", "m"), ("30", "s")].
     parts = _PART.findall(text)
     if not parts or _PART.sub("", text):  # there is no number, or something besides the parts
         return None
@@ -195,6 +197,7 @@ def _factor(kind: _Kind, word: str) -> int:
     """
     if kind is _TIME and word == "M":  # months to some people
         return 0
+    # Look these up without lowering the case. "Mb" then matches nothing, and is refused as ambiguous.
     if kind is _COUNT or _BITS.fullmatch(word):
         return kind.factors.get(word, 0)
     return kind.factors.get(word.lower(), 0)

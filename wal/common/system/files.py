@@ -107,6 +107,7 @@ def cached_bytes(path: str | os.PathLike[str]) -> int:
 def open_unnamed(directory: Path) -> int | None:
     """Create a private file without a name, for writing. None if this system or file system cannot."""
     flag = getattr(os, "O_TMPFILE", None)
+    # Such a file can be reached by a path only through its link in /proc, so that must exist too.
     if flag is not None and DESCRIPTORS.is_dir():
         with contextlib.suppress(OSError):
             return os.open(directory, flag | os.O_WRONLY, 0o600)
