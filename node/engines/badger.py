@@ -61,8 +61,11 @@ class BadgerEngine(Engine[bytes]):
         self._directory = directory
         self._is_read_only = read_only
         self._user_bytes = 0
+        """The bytes of all keys and values that `batch` has received."""
         self._written_bytes = 0
+        """The bytes that the child has written to its files, as of the last batch."""
         self._snapshot_numbers = count()
+        """Gives each snapshot the name by which the child knows its read transaction."""
         self._abandoned: deque[bytes] = deque()
         """Snapshots that have ended, which the next batch releases in the child. They cannot be released
         at once, because the garbage collector may end one in the middle of another request."""
@@ -78,6 +81,7 @@ class BadgerEngine(Engine[bytes]):
             command = [str(program), verb, str(directory)]
             with child_socket:
                 self._child = subprocess.Popen(command, stdin=child_socket.fileno())
+            # Cleanup runs in reverse order, so the child is first killed and then reaped.
             opening.callback(self._child.wait)
             opening.callback(self._child.kill)
             # Make sure that the child is killed if this process dies. No process group is guarded, only its pid.
@@ -150,6 +154,7 @@ class BadgerEngine(Engine[bytes]):
             while has_more:
                 *fields, has_more = self._ask(b"snapshot", name)
                 for key, value in zip(fields[::2], fields[1::2], strict=True):
+                    # The 0 is the row's time, which only the ledger stores.
                     yield key, value, 0
         finally:
             # The next batch releases the transaction. A request from here could interrupt another request, because
@@ -220,6 +225,7 @@ class BadgerEngine(Engine[bytes]):
         """Send one message: the number of fields, their sizes (-1 for None), and their bytes."""
         sizes = [-1 if field is None else len(field) for field in fields]
         head = struct.pack(f"<I{len(sizes)}i", len(sizes), *sizes)
+        # None and empty fields have no bytes to send.
         self._socket.sendall(b"".join((head, *filter(None, fields))))
 
     def _receive(self) -> list[bytes | None]:

@@ -36,7 +36,9 @@ class LmdbEngine(Engine[bytes]):
         """Open the database without automatic syncs, and begin the read transaction that `get` and `scan` use."""
         self._directory = directory
         self._user_bytes = 0
+        """The bytes of all keys and values that `batch` has received."""
         self._written_bytes = 0
+        """The bytes that LMDB has passed to the kernel for them."""
         try:
             self._env = lmdb.open(
                 str(directory),
@@ -114,6 +116,7 @@ class LmdbEngine(Engine[bytes]):
     def flush(self) -> None:
         """See `Engine.flush`."""
         try:
+            # True forces the sync, although the database was opened with `sync=False`.
             self._env.sync(True)
         except lmdb.Error as error:
             raise self._failure(error) from None
@@ -150,9 +153,11 @@ class LmdbEngine(Engine[bytes]):
         long_prefix = b""
         try:
             cursor = reader.cursor()
+            # Move to the first key at or after `start`, if there is one.
             if not cursor.set_range(start):
                 return
             for stored_key, stored_value in cursor:
+                # The cursor has passed all long keys with this prefix, so they can be sorted and yielded.
                 if long_rows and not stored_key.startswith(long_prefix):
                     yield from sorted(long_rows)
                     long_rows.clear()

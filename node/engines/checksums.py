@@ -47,7 +47,9 @@ class ChecksummedEngine(Engine[bytes]):
         self._inner = inner
         self._directory = directory
         self._crcs = MemoryEngine[int]()
+        """For each key, the CRC of its record."""
         self._sum = 0
+        """The sum of all those CRCs. `_summed` computes it while the records are read below."""
         try:
             # Two different sums mean that the previous process ended during a batch.
             self._ended_in_write = len(_stored_sums(directory)) > 1
@@ -96,6 +98,8 @@ class ChecksummedEngine(Engine[bytes]):
         """
         batch = byte_changes(changes)
         crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
+        # Add the CRCs of the new records, and subtract those of the records that they replace or delete. None stands
+        # for a record that does not exist.
         added = sum(filter(None, crcs.values()))
         replaced = sum(filter(None, map(self._crcs.get, crcs)))
         new_sum = self._sum + added - replaced
@@ -137,6 +141,7 @@ class ChecksummedEngine(Engine[bytes]):
 
     def close(self) -> None:
         """See `Engine.close`."""
+        # The descriptor is -1 after the first call, so closing twice is safe.
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
@@ -173,6 +178,7 @@ def verified_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[byte
             raise EngineError(f"{directory}: a record cannot be found by its key")
         total += crc
         yield key, crc
+    # An engine without the file `CHECKSUM` has no sums, and is accepted.
     if sums and total not in sums:
         raise _wrong_sum(directory)
 

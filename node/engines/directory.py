@@ -110,6 +110,7 @@ class EngineDirectory:
         self._name = config.engine
         self._path = config.data_dir / ENGINE_DIRECTORY / str(group)
         self._state = self._path.with_suffix(".state")
+        """The file that says whether the engine's files can be trusted. See the module's docstring."""
         boot = boot_id()
         self._in_use = "not synced\n" if config.power_loss or boot is None else boot
         """The text of the state file while the engine is open."""
@@ -119,8 +120,10 @@ class EngineDirectory:
         self._overhead = 1.0
         """Bytes in the files per byte of the state, after the last `shrink`."""
         self._measured_at = -_MEASURE_S
+        """When `file_bytes` last measured the files. The initial value makes its first call measure."""
         self._measured_bytes = 0
         self._owner = f"{config.cluster_id} {group}\n"
+        """The text that the file `OWNER` must have."""
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
         was_trusted = is_trusted(self._path)
@@ -128,6 +131,7 @@ class EngineDirectory:
         # them instead of crashing again.
         self.distrust()
         if not was_trusted:
+            # At the first start there are no files yet, and so there is nothing to report.
             reason = "a power cut or an error stopped the engine" if self._path.exists() else ""
             self._recreate(reason)
             return
@@ -244,6 +248,7 @@ class EngineDirectory:
         self.engine.rewrite()
         self.trust()
         left = _bytes_in(self._path)
+        # Remember the ratio. Otherwise files that cannot become smaller would be rewritten again and again.
         self._overhead = max(1.0, left / state_bytes)
         self._tell(f"the disk is full: engine {self._name} shrank from {size:,} to {left:,} bytes")
         return True
@@ -288,6 +293,7 @@ class EngineDirectory:
                 f"engine {self._name} is being rebuilt from the snapshot and the log: {reason}"
             )
         if self._name == "ledger":
+            # A ledger has its own backlog, and cannot run without files.
             self.engine = self._with_overflow(self._create())
             return
         # Begin with an engine that has no files and keeps its batches in memory. It stays in use if the disk is too
@@ -328,6 +334,7 @@ def _bytes_in(directory: Path) -> int:
 def _space_of(directory: Path) -> int:
     """Return the bytes in the files of a directory, without the holes of sparse files."""
     stats = [path.stat() for path in directory.iterdir()]
+    # `st_blocks` counts the allocated space in units of 512 bytes. For a sparse file, that is less than its size.
     return sum(min(stat.st_size, 512 * stat.st_blocks) for stat in stats)
 
 

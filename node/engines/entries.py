@@ -91,6 +91,7 @@ def read_entries(
             word, inverted = PREFIX.unpack(prefix)
             if word ^ inverted != _ALL_BITS:
                 raise damage("its size was changed")
+            # The lowest bit marks the last entry of a batch, and the other bits are the size.
             size = word >> 1
             ends_batch = bool(word & 1)
             stored = file.read(size)

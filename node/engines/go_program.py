@@ -49,6 +49,7 @@ def program_path() -> Path:
     for path in [*sorted(SOURCE.glob("*.go")), SOURCE / "go.mod", SOURCE / "go.sum"]:
         digest.update(path.read_bytes())
     cache = Path(os.environ.get("XDG_CACHE_HOME", ""))
+    # The variable is unset, or holds a relative path, which the XDG specification says to ignore.
     if not cache.is_absolute():
         cache = Path.home() / ".cache"
     return cache / "raftdeck" / f"go-{digest.hexdigest()[:16]}" / "raftdeck-badger"
@@ -62,6 +63,7 @@ def built_program() -> Path:
     program = program_path()
     if program.exists():
         return program
+    # The processes of a cluster must not build it, because a build would outlast their timeouts.
     if os.environ.get(NO_INSTALL):
         command = shlex.join([sys.executable, "-m", f"{__package__}.go_program"])
         raise BuildError(f"{NEEDS_GO}, and its program is not built yet; run: {command}")
@@ -101,6 +103,7 @@ def _build(go: str, program: Path) -> None:
         done = _run(go, "build", "-o", str(unfinished), ".", cwd=SOURCE)
         if done.returncode:
             lines = done.stderr.splitlines()
+            # The message is one line. So skip Go's progress lines, and quote only the first two others.
             errors = [line.strip() for line in lines if "go: downloading" not in line]
             cause = " ".join(errors[:2]) or f"{go} ended with {done.returncode}"
             raise BuildError(

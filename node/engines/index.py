@@ -27,6 +27,7 @@ class KeyIndex:
         self._bounds: list[bytes] = []
         """Bucket n has the keys from bound n - 1 up to bound n."""
         self._sorted: list[list[bytes]] = [[]]
+        """For each bucket, its keys in order, except for those in `_fresh`."""
         self._fresh: list[list[bytes]] = [[]]
         """For each bucket, the keys that were added since it was last sorted."""
 
@@ -46,6 +47,7 @@ class KeyIndex:
         if not keys and self._bounds:  # a neighbour takes over the range of the empty bucket
             del self._sorted[number]
             del self._fresh[number]
+            # Removing the lower bound gives the range to the left neighbour. Bucket 0 has only an upper bound.
             del self._bounds[max(0, number - 1)]
 
     def discard_all(self, removed: list[bytes]) -> None:
@@ -63,6 +65,7 @@ class KeyIndex:
             number = self._sorted_bucket(removed[first])
             keys = self._sorted[number]
             start = bisect_left(keys, removed[first])
+            # A run is never longer than the rest of the bucket, so that it can match one slice.
             run = removed[first : first + min(RUN_KEYS, len(keys) - start)]
             if keys[start : start + len(run)] == run:
                 # Leave one key to `discard`, which also removes the bucket if it becomes empty.
@@ -103,6 +106,7 @@ class KeyIndex:
         fresh.clear()
         if len(keys) <= BUCKET_KEYS:
             return number
+        # Split the bucket in the middle. The first key of the upper half becomes the bound between the two.
         half = len(keys) // 2
         self._sorted[number : number + 1] = keys[:half], keys[half:]
         self._fresh.insert(number, [])

@@ -75,12 +75,14 @@ class CheckedLedger:
         """The size of all complete batches in the file."""
         self._path = directory / ENTRIES_FILE
         self._link = NO_LINK
+        """The hash of the newest entry, which the next entry includes to continue the chain."""
         self._places = MemoryEngine[int]()
         """For each key, the place of its newest entry."""
         self._block_offsets: list[int] = []
         """Where each block of `BLOCK_LEAVES` entries begins in the file."""
         head = directory / HEAD_FILE
         self.signed = read_head(head) if head.exists() else None
+        """The head that was signed at the last `close`; None if there is none."""
         # Only complete batches count. The entries of a last batch that a kill has cut short are ignored.
         batch: list[_Summary] = []
         for entry, size, ends_batch in read_entries(self._path):
@@ -89,6 +91,7 @@ class CheckedLedger:
                 self._index_batch(batch)
                 batch = []
         if self.signed is not None:
+            # Make sure that no signed entry was changed or cut off.
             self.require(self.signed, head)
             stored_secret = directory.with_suffix(".key").read_bytes()
             secret = stored_secret[:_SECRET_BYTES].ljust(_SECRET_BYTES)  # it may be damaged
@@ -138,6 +141,7 @@ class CheckedLedger:
 
         Raises `EngineError` if the file has fewer.
         """
+        # An empty ledger has no offset even for block 0.
         offset = self._block_offsets[block] if block else 0
         found = 0
         for entry, _, _ in islice(read_entries(self._path, offset, block * BLOCK_LEAVES), count):
@@ -161,8 +165,11 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND)
         os.ftruncate(self._descriptor, self.end)  # a kill may have left a part of a batch
         self._user_bytes = 0
+        """The bytes of all keys and values that `batch` has received."""
         self._opened_end = self.end
+        """The file's size at the opening, from which `stats` counts the written bytes."""
         self._written_end = self.end
+        """The file's present size. It is less than `end` while batches wait in the backlog."""
         self.keeps_backlog = False
         """Whether a batch waits in memory if the disk is full. Only for an owner whose log has it."""
         self._backlog = Backlog(directory, self._append)
@@ -235,6 +242,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         """Yield `count` entries from the start of a block on: first from the file, then from the backlog."""
         first = block * BLOCK_LEAVES
         written_count = self.tree.size - len(self._unwritten)
+        # The backlog begins with entry number `written_count`. Convert the wanted range to positions in it.
         backlog_start = max(0, first - written_count)
         backlog_stop = max(0, first + count - written_count)
         unwritten = list(islice(self._unwritten.values(), backlog_start, backlog_stop))

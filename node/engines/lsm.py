@@ -37,9 +37,10 @@ class RocksEngine(Engine[bytes]):
         """Open the database, and read all of it once to find damage. Raises `EngineError`."""
         self._directory = directory
         self._user_bytes = 0
+        """The bytes of all keys and values that `batch` has received."""
         self._options = self._make_options()
         kinds = rocksdict.AccessType
-        access = kinds.read_only(False) if read_only else kinds.read_write()
+        access = kinds.read_only(error_if_log_file_exist=False) if read_only else kinds.read_write()
         try:
             self._db = rocksdict.Rdict(str(directory), self._options, access_type=access)
         except Exception as error:
@@ -61,14 +62,17 @@ class RocksEngine(Engine[bytes]):
         options.set_block_based_table_factory(table)
         options.set_compression_type(rocksdict.DBCompressionType.none())
         options.set_write_buffer_size(MEMTABLE_BYTES)
+        # Level 1 holds four memtables, which is the same ratio as in RocksDB's defaults.
         options.set_max_bytes_for_level_base(4 * MEMTABLE_BYTES)
         # Write files out in small steps, so that a sync of the node's log never waits for a whole table file.
         options.set_bytes_per_sync(MIB)
         options.set_max_open_files(FILES_MAX)
+        # This limits RocksDB's diagnostic text logs, and not its write-ahead log.
         options.set_keep_log_file_num(2)
         # Tolerate damage only at the end of RocksDB's own log. By default, it would silently drop a damaged
         # record anywhere, and all later ones.
         options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.tolerate_corrupted_tail_records())
+        # `stats` reads the written bytes from these statistics.
         options.enable_statistics()
         return options
 

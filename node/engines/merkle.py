@@ -60,6 +60,7 @@ class MerkleTree:
         """Append leaf hashes. For each block that becomes complete, store its root and drop its leaves from memory."""
         self.size += len(leaves)
         self._newest += leaves
+        # Round down to whole blocks. The leaves after those stay in `_newest`.
         complete_leaves = len(self._newest) - len(self._newest) % self._block
         for start in range(0, complete_leaves, self._block):
             self._add_subtree(self._block, _root_of(self._newest[start : start + self._block]))
@@ -92,6 +93,7 @@ class MerkleTree:
         path = []
         start, end = 0, size
         while 0 < earlier < end:  # descend to the subtree that ends where the earlier tree ends
+            # `earlier - 1` is the number of the earlier tree's last leaf.
             sibling, start, end = self._descend(earlier - 1, start, end)
             path.append(sibling)
         # The proof includes the root of that subtree, unless it starts at leaf 0. Then it is the whole earlier
@@ -125,6 +127,7 @@ class MerkleTree:
         """
         width = end - start
         if width in self._complete:
+            # The subtrees of one width lie side by side, so this division gives the number of ours.
             return self._complete[width][start // width]
         if width > self._block:
             middle = _middle(start, end)
@@ -189,6 +192,7 @@ def _climb(start: bytes, node: int, last: int, path: Sequence[bytes]) -> tuple[b
         if last == 0:
             return None  # the path continues above the root
         is_right_child = node & 1
+        # The last node of a level has no sibling on its right. It moves up until it is a right child.
         if is_right_child or node == last:  # the sibling is on the left
             prefix_root = _node_hash(sibling, prefix_root)
             whole_root = _node_hash(sibling, whole_root)

@@ -59,7 +59,9 @@ class Backlog[T]:
         self._directory = directory
         self._write = write
         self._bytes = 0
+        """The total size of `batches`."""
         self._retry_at = 0.0
+        """After a full disk, `add` tries no write before this monotonic time."""
 
     def add(self, batch: T, size: int) -> None:
         """Queue a batch of `size` bytes, and try to write the queue, unless the disk was full less than `RETRY_S` ago.
@@ -70,6 +72,7 @@ class Backlog[T]:
         self.batches.append((batch, size))
         self._bytes += size
         if time.monotonic() >= self._retry_at:
+            # Write more than was added, so that the backlog shrinks, but not so much that the node stalls.
             self.write(size + CATCH_UP_BYTES)
         if self._bytes > BACKLOG_BYTES_MAX:
             raise EngineError(
@@ -127,6 +130,7 @@ class OverflowEngine(Engine[bytes]):
         stored = iter(()) if self._inner is None else self._inner.scan(start, end)
         if not self._backlog.batches:
             return stored
+        # `_newest` has each key that the backlog changes, with a tuple of its new value, or of None if it is deleted.
         unchanged = ((key, value) for key, value in stored if self._newest.get(key) is None)
         newest = self._newest.scan(start, end)
         changed = ((key, value) for key, (value,) in newest if value is not None)
@@ -138,6 +142,7 @@ class OverflowEngine(Engine[bytes]):
         was_behind = self.is_behind
         self._backlog.add(batch, sum(len(key) + len(value or b"") for key, value in batch))
         if self.is_behind:
+            # Wrap each value in a tuple, because a bare None would remove the key instead of recording its deletion.
             self._newest.batch((key, (value,)) for key, value in batch)
         elif was_behind:
             # The whole backlog has been written, so reads can rely on the inner engine alone.
@@ -155,6 +160,7 @@ class OverflowEngine(Engine[bytes]):
         """Write as much of the backlog as fits on the disk. If none of it is left, sync the inner engine."""
         self._backlog.write()
         if self._inner is not None and not self.is_behind:
+            # The inner engine has all changes, so reads do not need the copies in memory.
             self._newest = MemoryEngine()
             self._inner.flush()
 

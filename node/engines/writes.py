@@ -21,6 +21,7 @@ class EngineWrites:
         self._counted: dict[EngineDirectory, int] = {}
         """The bytes that each engine had written at the last check."""
         self._check_at = 0
+        """The time in ns before which `check` does nothing."""
         # Record each engine's starting count. Otherwise the writes before the first regular check would not be
         # charged.
         self.check(0)

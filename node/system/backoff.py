@@ -23,8 +23,10 @@ def backoff_s(pids: Iterable[int]) -> float:
 def _ticks_left(path: Path) -> Iterator[int]:
     """Yield the clock ticks until each connection that has lost packets retransmits. `path` is a /proc/PID/net/tcp."""
     with contextlib.suppress(OSError):  # the process has ended
+        # After a heading, each line is one socket. Its numbers are hexadecimal, and its timer is "KIND:TICKS".
         for line in path.read_text().splitlines()[1:]:
             _, _, _, state, _, timer, retransmissions, *_ = line.split()
             kind, _, left = timer.partition(":")
+            # The timer also runs for healthy connections. Only one that has already retransmitted has lost packets.
             if state in _OPEN_STATES and kind == _RETRANSMISSION and int(retransmissions, 16):
                 yield int(left, 16)

@@ -68,6 +68,7 @@ def dialers(host: str, port: int) -> list[Dialer]:
     found = []
     for family, row in _rows(socket.IPPROTO_TCP, _SYN_SENT):
         connection = _connection(family, row)
+        # An IPv6 socket can connect to an IPv4 address. Without the prefix, its addresses have 4 bytes too.
         source = connection.local_address.removeprefix(MAPPED_PREFIX)
         target = connection.remote_address.removeprefix(MAPPED_PREFIX)
         is_ipv4 = len(source) == 4
@@ -79,6 +80,7 @@ def dialers(host: str, port: int) -> list[Dialer]:
 def listening_ports() -> set[int]:
     """Return the TCP ports with a listener: all on Linux, elsewhere those of our descendants. Raises OSError."""
     with contextlib.suppress(OSError):
+        # Ask Linux's kernel. Other systems raise OSError here, and use psutil below.
         return {listener.local_port for listener in _tcp(_LISTEN)}
     import psutil
 
@@ -92,6 +94,7 @@ def listening_ports() -> set[int]:
 def listeners(pid: int) -> list[tuple[str, int]]:
     """Return the address and the port of each TCP listener of a process. Raises `psutil.Error`."""
     with contextlib.suppress(OSError):
+        # Other systems raise OSError here, and use psutil below.
         return _listeners_from_linux(pid)
     import psutil
 
@@ -145,6 +148,7 @@ def unread_connections() -> list[Connection]:
     found = []
     for family, row in _rows(socket.IPPROTO_TCP, _ESTABLISHED | _CLOSE_WAIT):
         state, unread = _STATE_AND_UNREAD.unpack_from(row)
+        # `state` is the number of a state, whereas the constant is its bit in a mask.
         if 1 << state == _CLOSE_WAIT:
             unread -= 1  # the kernel counts the peer's FIN as a byte
         if unread > 0:
@@ -177,6 +181,7 @@ def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket
                 "tcp" if transport == "TCP" else "udp"
             )
             for connection in connections:
+                # psutil gives an empty tuple for an end that has no address.
                 local = getattr(connection.laddr, "port", 0)
                 remote = getattr(connection.raddr, "port", 0)
                 if local:
@@ -225,6 +230,7 @@ def _rows(protocol: int, states: int) -> Iterator[tuple[int, bytes]]:
     This asks for both IPv4 and IPv6, because Java uses IPv6 sockets for IPv4 too.
     """
     for family in (socket.AF_INET, socket.AF_INET6):
+        # The request is an `inet_diag_req_v2`. Its 48 zero bytes leave the addresses and ports open.
         for row in _dump(struct.pack("=BBxxI48x", family, protocol, states)):
             yield family, row
 

@@ -27,6 +27,7 @@ def cpu_model() -> str:
 def cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process and all its threads. On Linux, psutil has it only in steps of 10 ms."""
     if sys.platform == "linux" and os.path.exists("/proc/self/stat"):
+        # Linux makes the id of a process's CPU clock from the inverted pid and the clock's kind. Kind 2 counts in ns.
         cpu_clock = ~pid << 3 | 2  # what `clock_getcpuclockid` returns; Python lacks that call
         return time.clock_gettime(cpu_clock)
     import psutil
@@ -57,6 +58,7 @@ def waited_seconds(pid: int) -> float:
     waited_ns = 0
     for thread in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):  # it has ended meanwhile, or nothing is counted
+            # The second number in the file is the time spent waiting for a core, in ns.
             waited_ns += int((thread / "schedstat").read_text().split()[1])
     return waited_ns / 1e9
 

@@ -28,8 +28,10 @@ def shortage(sockets: int) -> str:
     Return "" if enough are free, or if the limit is so high that they are not counted.
     """
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # Allow 8 descriptors for the context, and 4 for each connection.
     # Outside Linux, libzmq wakes its threads with pairs of descriptors. The last 4 are a margin for other threads.
     needed = (8 + 4 * sockets) * (1 if sys.platform == "linux" else 2) + 4
+    # A negative limit means that there is none.
     if not 0 <= limit <= DESCRIPTORS_MAX:  # counting is slow without /dev/fd
         return ""
     if (used := descriptors_in_use(limit)) + needed <= limit:

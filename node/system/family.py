@@ -23,11 +23,14 @@ class Family:
         """`strangers` saves time: the pids that existed before the root had a child."""
         self._root = root
         self._members = {root}
+        """The pids of the root and of its known descendants."""
         self._listed = set(strangers)
         """The pids that existed at the last scan."""
         self._seen = set(self._listed)
         """The pids that two scans have examined. Later scans skip them."""
         self._has_watchdog = not kernel_ends_orphans()
+        """Whether the root may have a watchdog: a shell that kills its children when it ends
+        (`node.system.orphans`)."""
 
     def members(self) -> set[int]:
         """Scan the machine's processes, and return the pids of the root's living descendants.
@@ -36,6 +39,7 @@ class Family:
         """
         living = set(psutil.pids())
         origins = {pid: _parent_and_session(pid) for pid in living - self._seen}
+        # A process that the previous scan listed too has been examined twice, so later scans skip it.
         self._seen = living & self._listed
         self._listed = living
         self._members &= living | {self._root}  # the root stays, because its session outlives it
@@ -52,6 +56,7 @@ class Family:
         If those lists are unavailable or empty, this falls back to `members`. The root must be alive and adopt
         orphans. A new process can be missed while it changes its parent; the next call finds it.
         """
+        # Only Linux has those lists, and a system that needs a watchdog is not Linux.
         found = set[int]() if self._has_watchdog else _descendants(self._root)
         if not found:
             return self.members()
@@ -60,6 +65,8 @@ class Family:
         # Keep a former member that the kernel's lists did not show, if it is still related to the family.
         for pid in filter(psutil.pid_exists, missed):
             # While the root was frozen, a stranger may have got the pid of a member that had ended.
+            # So keep the pid only if its parent or its session is in the family, or if neither can be read. A session
+            # that the process leads itself proves nothing.
             origin = _parent_and_session(pid) - {pid}
             if not origin or origin & known:
                 found.add(pid)
@@ -87,6 +94,7 @@ class Family:
         Afterwards nobody could find a daemon that has just left the session.
         """
         killed = set[int]()
+        # Search in both ways, and repeat until a search finds no process that was not killed yet.
         while fresh := (self.attached() | self.members()) - killed:
             killed |= fresh
             for pid in fresh:

@@ -98,6 +98,7 @@ def _drop_in_child() -> None:
         null = os.open(os.devnull, os.O_RDWR)
         numbers = {spare, *_withheld}
         _withheld.clear()
+        # /dev/null may itself have got one of the withheld numbers. Then it is already in place, and must stay open.
         for number in numbers - {null}:
             os.dup2(null, number, inheritable=False)
         if null not in numbers:

@@ -54,10 +54,13 @@ class Descendants:
     """
 
     def __init__(self) -> None:
+        # `Family` recognizes descendants by their session, so this process must lead one.
         assert os.getsid(0) == os.getpid()
         self._family = Family(os.getpid(), psutil.pids())
+        """Finds the descendants. The processes that exist already cannot be among them, so it skips those."""
         self._guard = GroupGuard()
         self._children: dict[int, subprocess.Popen[bytes]] = {}
+        """The commands that `start` has started and that are not reaped yet, by pid."""
         self._lock = threading.Lock()
         self.waiting = threading.Lock()
         """A thread holds it while it waits for a child, so that `reap` does not take the exit code."""
@@ -68,6 +71,7 @@ class Descendants:
     ) -> subprocess.Popen[bytes]:
         """Start a command in a new, guarded process group. `reap` sets its `returncode` later. Raises OSError."""
         with self._lock, _new_group() as group:
+            # Each call replaces the guarded set, so it must name the existing groups too.
             self._guard.guard({group, *self._family.groups()})
             child = start(command, process_group=group, **options)
             self._children[child.pid] = child
@@ -122,6 +126,7 @@ def _new_group() -> Iterator[int]:
 
     So the group can be guarded before the child exists, and the child can call `setsid`, which a leader cannot.
     """
+    # The shell waits for a line that never comes. If this process dies, the pipe closes and the shell ends.
     command = ["/bin/sh", "-c", "read line"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as leader:
         try:

@@ -30,5 +30,6 @@ def file_identity(path: Path) -> tuple[int, int] | None:
         libc.call("statx", _AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, found)
     except OSError:
         return None
+    # The mask says whether the file system has filled in the birth time.
     mask, seconds, ns = _STATX.unpack(found.raw)
     return (status.st_ino, seconds * 10**9 + ns) if mask & _STATX_BTIME and seconds else None

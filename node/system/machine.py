@@ -82,6 +82,7 @@ def run_only_when_idle() -> None:
         # With "autogroups", Linux first divides the time between sessions, whatever their priorities.
         if os.getsid(0) == os.getpid():
             with contextlib.suppress(OSError), open("/proc/self/autogroup", "wb") as file:
+                # So give our own session the lowest priority too, which is the `nice` value 19.
                 file.write(b"19")
     else:
         os.nice(19)
@@ -128,6 +129,7 @@ def _writes(path: str) -> tuple[int, int] | None:
         words = os.read(descriptor, 256).split()
     finally:
         os.close(descriptor)
+    # Names and numbers alternate: "rchar: N wchar: N syscr: N syscw: N …".
     return int(words[3]), int(words[7])
 
 

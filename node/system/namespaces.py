@@ -31,7 +31,9 @@ def leave_the_machine() -> None:
     try:
         libc.call("unshare", _NEW_NET)
     except PermissionError:
+        # We are not root. A new user namespace gives us the right to make a network namespace.
         libc.call("unshare", _NEW_USER | _NEW_NET)
+        # Linux accepts a group map only after this. Each map then has one id, the same inside and outside.
         Path("/proc/self/setgroups").write_text("deny")
         Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
         Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
@@ -41,6 +43,7 @@ def move_to_private_loopback() -> None:
     """Move this process into a new network namespace that has only loopback. See `leave_the_machine`."""
     leave_the_machine()
     with socket.socket(type=socket.SOCK_DGRAM) as control:
+        # The loopback interface of a new namespace is down, so bring it up.
         fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
         # If 127.0.0.1 is the only address, glibc concludes that there is no IPv4. With AI_ADDRCONFIG, as in
         # Node.js, `getaddrinfo` then fails even for "localhost".

@@ -44,6 +44,7 @@ def die_with_parent(parent_pid: int) -> bool:
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     elif parent_is_alive(parent_pid):
         threading.Thread(target=_follow, args=(parent_pid,), name="parent", daemon=True).start()
+    # Check last, because the parent may have ended before the kill was arranged.
     return parent_is_alive(parent_pid)
 
 
@@ -92,7 +93,9 @@ class Watchdog:
 
     def __init__(self) -> None:
         self._shell: subprocess.Popen[bytes] | None = None
+        """The watchdog process. `guard` starts it when there is something to guard."""
         self._pids: Set[int] = frozenset()
+        """The list that was last sent to the shell."""
 
     def guard(self, pids: Set[int]) -> None:
         """Set the pids to kill when this process ends. A negative number is a process group. Raises OSError.
@@ -100,6 +103,7 @@ class Watchdog:
         This starts the watchdog shell if none is running, and sends it the list. Call it after each SIGCHLD, so
         that a reaped pid leaves the list, and a shell that was killed is replaced.
         """
+        # If the shell has died, forget it and its list, so that a new one is started below.
         if self._shell is not None and self._shell.poll() is not None:
             self.close()
         if pids == self._pids:
@@ -114,6 +118,7 @@ class Watchdog:
             start_new_session=True,
         )
         assert self._shell.stdin is not None
+        # A forked child must not keep the pipe open, or the shell would not notice the end of this process.
         forks.withhold(self._shell.stdin.fileno())
         with contextlib.suppress(BrokenPipeError):  # its SIGCHLD causes the next call
             self._shell.stdin.write(" ".join(map(str, pids)).encode() + b"\n")
@@ -136,6 +141,7 @@ class GroupGuard:
     def __init__(self) -> None:
         self._watchdog = None if kernel_ends_orphans() else Watchdog()
         self._pairs: dict[int, tuple[int, int]] = {}
+        """On Linux, the two sockets from `kill_at_exit` for each guarded group, or for each negated pid."""
 
     def guard(self, groups: Set[int], pids: Set[int] = frozenset()) -> None:
         """Set the process groups and the single processes to kill when this process ends. Raises OSError.
@@ -172,6 +178,7 @@ def kill_at_exit(group: int) -> tuple[int, int]:
     if sys.platform == "linux":
         with contextlib.suppress(ProcessLookupError):  # the group has ended already
             for end in (first, second):
+                # Set the owner, for which a group is negative. Then choose the signal, and switch the signalling on.
                 fcntl.fcntl(end, fcntl.F_SETOWN, -group)
                 fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
                 fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)

@@ -33,6 +33,7 @@ class Process:
 
     def signal(self, number: int) -> None:
         """Send a signal. Raises as `os.kill`."""
+        # psutil compares the start time, so a later process with the same pid does not get the signal.
         if not self._process.is_running():
             raise _no_process()
         os.kill(self.pid, number)
@@ -48,9 +49,11 @@ class Process:
         """Tell whether all its threads have ended. Its parent may not have reaped it yet."""
         process = self._process
         try:
+            # A process looks like a zombie as soon as its main thread has ended, even while other threads run.
             is_zombie = process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1
         except psutil.NoSuchProcess:
             return True
+        # `is_running` is false if the pid belongs to a later process.
         return is_zombie or not process.is_running()
 
     def wait(self, timeout_s: float = math.inf) -> bool:
@@ -64,6 +67,7 @@ class Process:
             waited_s = monotonic() - began
             if waited_s >= timeout_s:
                 return False
+            # Each step is a tenth of the time waited so far, so a zombie is noticed about 10 % late at most.
             step_s = min(max(_ZOMBIE_CHECK_S_MIN, waited_s / 10), _ZOMBIE_CHECK_S_MAX)
             with contextlib.suppress(psutil.TimeoutExpired):
                 self._process.wait(min(step_s, timeout_s - waited_s))
@@ -91,6 +95,7 @@ def set_soft_limit(pid: int, kind: int, soft: int | None = None) -> int:
     if sys.platform == "linux" and hasattr(resource, "prlimit"):
         before, hard = resource.prlimit(pid, kind)
         if soft is not None:
+            # A negative `soft` asks for no limit, which only an unlimited hard limit allows.
             is_possible = hard == resource.RLIM_INFINITY or 0 <= soft <= hard
             resource.prlimit(pid, kind, (soft if is_possible else hard, hard))
         return before
@@ -129,6 +134,7 @@ def show_command(words: Sequence[str], name: str = "") -> None:
     os.environ["SPT_NOENV"] = "1"
     import setproctitle
 
+    # Setting the command line changes the name too. So save the present name, unless a new one is given.
     name = name or setproctitle.getthreadtitle()
     setproctitle.setproctitle(" ".join(words))
     setproctitle.setthreadtitle(name)

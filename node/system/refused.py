@@ -40,7 +40,9 @@ class RefusedConnections:
         with contextlib.ExitStack() as undo:
             self._kernel = undo.enter_context(open_kernel())
             self._kernel.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
+            # Subscribe to the announcements of destroyed sockets. With 0, the kernel chooses our netlink address.
             self._kernel.bind((0, _TCP_DESTROYED))
+            # The setup has succeeded, so keep the socket open.
             undo.pop_all()
 
     def close(self) -> None:
@@ -60,6 +62,7 @@ class RefusedConnections:
                 if error.errno != errno.ENOBUFS:  # the kernel has dropped some events
                     raise
                 continue
+            # The address field has 16 bytes. An IPv4 address is at its start, or in an IPv6 socket after a prefix.
             family, port, address = _EVENT.unpack_from(event)
             address = (
                 address[:4] if family == socket.AF_INET else address.removeprefix(MAPPED_PREFIX)
@@ -73,6 +76,7 @@ class RefusedConnections:
         The kernel reports them with a delay. So this makes a refused connection of its own, and reads until that one appears.
         """
         with socket.socket() as closed:
+            # A port that is bound but does not listen refuses connections, and no other program can take it.
             closed.bind((self._host, 0))
             with socket.socket() as caller:
                 caller.setblocking(False)

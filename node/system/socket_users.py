@@ -38,11 +38,15 @@ class SocketUsers:
 
     def __init__(self) -> None:
         self._kernel: socket.socket | None = None
+        """The netlink socket for asking Linux; None where processes must be searched instead."""
         self._unmapped = _id_of_unmapped_users()
+        """The user id under which all users outside our user namespace appear; None if there are none."""
         self._last_pid = 0
+        """The process of the last caller, which `_search_processes` examines first."""
         with contextlib.suppress(OSError):  # not Linux, or a sandbox that imitates it
             kernel = open_kernel()
             weakref.finalize(self, kernel.close)
+            # Test the kernel with a request that selects no TCP state, and so matches no socket.
             no_sockets = struct.pack("=BB54x", socket.AF_INET, socket.IPPROTO_TCP)
             list(
                 ask_kernel(kernel, no_sockets)
@@ -81,6 +85,7 @@ class SocketUsers:
         state, user, inode = _FOUND.unpack_from(next(ask_kernel(kernel, request, is_exact=True)))
         if state in (_SYN_SENT, _LISTEN):  # another socket has taken the caller's port
             return "closed"
+        # A closed socket has no inode, and soon shows user 0, which must not be taken for root.
         if not inode and user in (0, self._unmapped):  # what remains of any user's socket
             return "closed"
         # All users outside our user namespace appear under this id. Trust it only for a process that we may
@@ -122,6 +127,7 @@ def _id_of_unmapped_users() -> int | None:
     with contextlib.suppress(OSError):  # this system has no namespaces
         # Each line has a first id inside, a first id outside, and a count.
         counts = Path("/proc/self/uid_map").read_text().split()[2::3]
+        # There are 2^32 - 1 user ids. With a smaller total, some are not mapped.
         if sum(map(int, counts)) < 0xFFFF_FFFF:
             return int(Path("/proc/sys/kernel/overflowuid").read_text())
     return None

@@ -76,10 +76,13 @@ def peer_has_closed(connection: socket.socket) -> bool:
     import socket
 
     try:
+        # If the system has an option for the TCP state, read that. Any state but "established" counts as closed.
         for name, established in _ESTABLISHED.items():
             if (option := getattr(socket, name, None)) is not None:
                 return connection.getsockopt(socket.IPPROTO_TCP, option, 1) != established
+        # Otherwise peek at the next byte. An empty result is the end of the stream.
         with connection.dup() as copy:  # asyncio's wrapper of a socket has no `recv`
             return not copy.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     except OSError as error:
+        # A reset means closed. Other errors, such as "no byte is waiting", do not.
         return isinstance(error, ConnectionError)

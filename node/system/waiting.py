@@ -111,6 +111,7 @@ class Wake:
     def drain(self) -> None:
         """Empty the pipe, so that `fd` is not readable until the next wake-up. Never blocks."""
         try:
+            # A read that returns fewer bytes than requested has emptied the pipe.
             while len(os.read(self.fd, _DRAIN_BYTES)) == _DRAIN_BYTES:
                 continue
         except BlockingIOError:

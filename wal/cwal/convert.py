@@ -117,6 +117,7 @@ def is_foreign(found: Recovered) -> bool:
 
 
 def _identity_record(identity: LogIdentity) -> Record:
+    # Only the identity matters. The fields that describe a segment stay empty.
     return SegmentCheckpoint(identity, 0, 0, 0, False, ()).record()
 
 
@@ -175,6 +176,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
     def items() -> Iterator[Sequence[Buffer]]:
         if shape == "records":
             return _as_records(snapshot, directory, found)
+        # Without `group`, this is a log made from a foreign file, whose only group is 0.
         return _as_entries(snapshot, directory, found.groups[group or 0])
 
     partial = _partial(fs, target)
@@ -215,6 +217,7 @@ def _check_copy(fs: Filesystem, path: str, meant: _Tally) -> None:
     """
     stop = CwalStop()
     read_back = _Tally()
+    # Iterating is enough: `watch` hashes each entry as it passes.
     for _ in read_back.watch((entry.data,) for entry in read_file(fs, path, stop)):
         pass
     if stop.reason or read_back.sha256 != meant.sha256:
@@ -252,6 +255,7 @@ def from_cwal(
         _check_whole(fs, paths)
     partial = _partial(fs, target)
     with _Source(fs, paths) as source:
+        # `watch` takes each entry as a tuple of pieces. So wrap the data for it, and unwrap it afterwards.
         items = tally.watch((entry.data,) for entry in source.entries(stop))
         entries = (pieces[0] for pieces in items)
         if identity is None:
@@ -279,6 +283,7 @@ class _Source:
         self._fs = fs
         self._paths = paths
         self._mirror = MirrorReader(fs, paths) if len(paths) > 1 else None
+        """The reader that merges several copies; None for a single file."""
 
     def __enter__(self) -> _Source:
         return self
@@ -383,12 +388,14 @@ def _batches(entries: Iterator[Buffer]) -> Iterator[Record]:
     """
     group = 0
     term = 1
+    # The 0 is the vote: nobody has voted in this log.
     yield hard_state_record(group, term, 0, FOREIGN)
     part: list[Buffer] = []
     size = 0
     base_index = 1
     for data in entries:
         is_full = size + len(data) > BATCH_BYTES or len(part) == BATCH_ENTRIES_MAX
+        # An empty batch accepts an entry of any size.
         if part and is_full:
             yield batch_record(group, term, base_index, part)
             base_index += len(part)

@@ -138,9 +138,11 @@ def read_entries(
             (length,) = _LENGTH.unpack_from(chunk, offset - chunk_offset)
             needed = entry_size(length)
             fits_file = offset + needed <= size  # a damaged length must not cause a huge read
+            # The entry continues beyond the chunk, so read a new chunk that holds all of it.
             if fits_file and needed > buffered:
                 chunk = memoryview(file.pread(max(CHUNK_BYTES, needed), offset))
                 chunk_offset = offset
+            # Twelve zero bytes would pass as an empty entry. If only zeros follow, they are unwritten space instead.
             if length == 0 and _is_blank(file, offset, size):
                 _end(stop, offset, size, BLANK)
                 return

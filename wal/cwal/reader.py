@@ -120,6 +120,7 @@ class MirrorReader:
         A copy that cannot be opened is noted in `damages`. Raises CwalError if none can be opened.
         """
         self.damages: list[CopyDamage] = []
+        """Where and why a copy lacked an entry, for the first `DAMAGES_MAX` such entries."""
         self.damaged = 0
         """How many entries were missing, counted per copy."""
         self.differing: list[CopyDamage] = []
@@ -137,6 +138,7 @@ class MirrorReader:
             if not self._files:
                 reasons = "; ".join(f"{damage.path}: {damage.reason}" for damage in self.damages)
                 raise CwalError(f"no copy can be read: {reasons}")
+            # The opening has succeeded, so keep the files open until `__exit__`.
             self._close = undo.pop_all()
 
     def __enter__(self) -> MirrorReader:
@@ -178,6 +180,7 @@ class MirrorReader:
         """
         if isinstance(found, str):
             self._note(path, offset, found)
+        # A damaged length can cut an entry short at a place where the CRC happens to match (`wal.cwal.format`).
         elif len(found) < len(best) and best[: len(found)] == found:
             reason = "the entry is shorter than in another copy: its length is damaged"
             self._note(path, offset, reason)
@@ -197,8 +200,10 @@ class _Cursor:
     def __init__(self, file: ReadFile) -> None:
         self._file = file
         self._entries: Iterator[CwalEntry] | None = None
+        """The running `read_entries`; None before the first read, and after a read that found no entry."""
         self._stop = CwalStop()
         self._next = 0
+        """The offset of the entry that `_entries` yields next."""
 
     def at(self, offset: int) -> Buffer | str:
         """Return the data of this copy's entry at `offset`, or a text that says why there is no valid entry.
@@ -211,6 +216,7 @@ class _Cursor:
         entry = next(self._entries, None)
         if entry is None:
             self._entries = None
+            # If the reader has found damage here, pass on its description.
             if self._stop.offset == offset and self._stop.reason:
                 return self._stop.reason
             return "the file ends here" if offset >= self._file.size() else BLANK

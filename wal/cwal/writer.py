@@ -89,8 +89,11 @@ class CwalWriter:
         if not paths or len(set(paths)) != len(paths):
             raise ValueError("expected one or more paths, without duplicates")
         self.lost: list[LostCopy] = []
+        """The copies that have failed, and are not written any more."""
         self.cut_bytes = 0
+        """The bytes after the last valid entry that the opening has cut off."""
         self.entries = 0
+        """The entries that this writer has written. `syncs` and `bytes_written` also count from its opening."""
         self.syncs = 0
         self.bytes_written = 0
         self.offset = 0
@@ -98,11 +101,14 @@ class CwalWriter:
         self._fs = fs
         self._options = options or CwalOptions()
         self._since_sync = 0
+        """The entries written since the last sync."""
         self._files: dict[str, File] = {}
+        """The copies that still work, by path."""
         fresh = [path for path in paths if not fs.exists(path)]
         try:
             for path in paths:
                 self._files[path] = fs.open(path, create=path in fresh)
+            # Make the names of the new files durable.
             for directory in sorted({directory_of(path) for path in fresh}):
                 fs.sync_dir(directory)
             if not self._options.overwrite_every:
@@ -191,6 +197,7 @@ class CwalWriter:
         every = self._options.overwrite_every
         if every and self.entries % every == 0:
             self.offset = 0
+        # `_room` ends a write exactly where a sync is due. A `sync_every` of 0 never matches, as the count is above 0.
         if self._since_sync == self._options.sync_every:
             self.sync()
 
@@ -320,14 +327,18 @@ class AsyncCwalWriter:
         """Open as `CwalWriter` does. Each write ends with a sync, whatever `sync_every` says."""
         self._writer = CwalWriter(fs, paths, replace(options or CwalOptions(), sync_every=0))
         self._changed = threading.Condition()
+        """Guards the attributes below, and wakes the thread for a new entry or for `close`."""
         self._queue: deque[tuple[CwalHandle, Buffer]] = deque()
         self._queued_bytes = 0
+        """The size of the entries in the queue, and of those that the thread is writing."""
         self._closing = False
         self._failure: Exception | None = None
+        """The error that has ended all writing. Each later `append` raises it."""
         self._thread = threading.Thread(target=self._run, name="cwal", daemon=True)
         # While Python exits, no thread can start. `append` then refuses every entry.
         if not is_finalizing():
             self._thread.start()
+            # Python does not wait for a daemon thread, so have its exit wait until the queue is written.
             settle_at_exit(self)
 
     @property
@@ -412,6 +423,7 @@ class AsyncCwalWriter:
         for (handle, _), offset in zip(taken, offsets, strict=True):
             handle.complete(offset, failure)
         for handle in still_queued:
+            # These entries were never written, so they have no offset.
             handle.complete(-1, failure)
 
     def _offsets(self, taken: Sequence[tuple[CwalHandle, Buffer]]) -> list[int]:

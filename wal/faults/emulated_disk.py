@@ -28,6 +28,7 @@ class EmulatedDisk:
         self.clock = clock
         self._sleep = sleep or time.sleep
         self.is_on = False
+        """Whether a disk is emulated, which means that at least one limit is set."""
         self.is_cold = True
         """Whether reads take time. After `warm`, all files count as cached."""
         self.worked_until_ns = 0
@@ -49,6 +50,7 @@ class EmulatedDisk:
         with self._lock:
             if disk != self.disk:
                 self._model.change(self.clock(), disk)
+            # A `Disk` without any limit is false.
             self.is_on = bool(disk)
 
     def warm(self) -> None:
@@ -95,6 +97,8 @@ class EmulatedDisk:
         is complete only when their pages are written too.
         """
         with self._lock:
+            # A `Work` is true while a part of it is not booked on the disk yet. `served_ns` is when its booked part
+            # ends.
             # Forget the syncs that had ended when this one was requested.
             self._syncing = {
                 key: work
@@ -129,6 +133,7 @@ class EmulatedDisk:
             self._model.device.keep_busy(asked_ns, delay_ns)
         self._sleep(delay_ns / 1e9)
         with self._lock:
+            # Record how much later than planned the sleep has ended.
             self._model.device.delivered(asked_ns, asked_ns + delay_ns, self.clock())
 
     def _wait(
@@ -145,7 +150,9 @@ class EmulatedDisk:
             began_ns = self.clock()
             store()
             took_ns = self.clock() - began_ns
+            # Move the estimate a quarter of the way towards the new measurement.
             self._store_ns += (took_ns - self._store_ns) // 4  # a moving average
+        # Unless the operation takes no emulated time, sleep for the rest, and record how late the caller continues.
         if due_ns > asked_ns:
             self._sleep_until(due_ns)
             with self._lock:
@@ -162,6 +169,7 @@ class EmulatedDisk:
         while not is_done:
             self._sleep_until(due_ns)
             with self._lock:
+                # A `Work` is true until all of it is booked. Book one turn of the first such work.
                 unfinished = next(filter(None, works), None)
                 if unfinished is not None:
                     due_ns = self._model.serve(due_ns, unfinished)

@@ -183,9 +183,12 @@ class FaultBoard:
         self._tell = tell
         self._changed = threading.Condition()
         self._releases = 0
+        """Counts the calls of `release`. A waiting operation continues when this number changes."""
         self._observer: Callable[[str, str], None] | None = None
+        """The function that `observe` has set."""
         self._active: list[_FaultState] = []
         self._ended: deque[_FaultState] = deque(maxlen=REPORTS_MAX)
+        """The most recently ended faults, which `reports` still lists."""
 
     # ---- setting and reporting -------------------------------------------------------------
 
@@ -278,6 +281,7 @@ class FaultBoard:
             if not self._hit(state, operation, path):
                 continue
             if state.fault.kind == "slow":
+                # The delay ends early if the fault expires first.
                 self._wait(state, min(state.until_ns, self._clock() + state.fault.delay_ms * MS))
             elif state.fault.kind == "stall":
                 self._wait(state, state.until_ns)
@@ -307,12 +311,14 @@ class FaultBoard:
         stored = size
         with self._changed:  # held throughout, because other threads use the same space
             full_faults = self._fulls()
+            # First give back the space that the operation itself frees.
             self.freed(demand.freed)
             for state in full_faults:
                 fitting = state.quota.fit(demand)
                 if fitting < stored and self._hit(state, "write", path):
                     stored = fitting
             for state in self._active:
+                # A "short" fault cuts only a write that no other fault has cut already.
                 is_still_whole = size > 0 and stored == size
                 if (
                     state.fault.kind == "short"
@@ -359,6 +365,7 @@ class FaultBoard:
 
     def _at_point(self, operation: DiskOperation, path: str, moment: str) -> None:
         """Apply the faults at the named point `DIRECTORY.OPERATION.MOMENT`, and tell the observer."""
+        # The path of a directory sync is the directory itself. Any other path names a file in it.
         directory = path if operation == "dir-sync" else path.rpartition("/")[0]
         directory_name = directory.rpartition("/")[2]
         point = f"{directory_name}.{operation}.{moment}"
@@ -371,6 +378,7 @@ class FaultBoard:
             self._sweep()
             found = [state for state in self._active if state.fault.point == point]
         for state in found:
+            # Skip a fault that is limited to other files.
             if state.fault.files and not fnmatchcase(path, f"*/{state.fault.files}"):
                 continue
             if not self._hit(state, operation, path):
@@ -404,6 +412,8 @@ class FaultBoard:
             if state.is_over:
                 return False
             state.candidates += 1
+            # The draw depends only on the seed and on the operation's number, so a repeated run hits the same
+            # operations.
             draws = Stream(fault.seed, fault.kind, state.candidates)
             if fault.odds < 100 and draws.below(100) >= fault.odds:
                 return False
@@ -412,6 +422,7 @@ class FaultBoard:
             self.hit_ns = state.last_hit_ns
             state.where = f"{operation} of {path.rsplit('/', 1)[-1]}"
             self.hits += 1
+            # A `times` of 0 means no limit.
             is_used_up = 0 < fault.times <= state.hits
             state.is_over = is_used_up and not state.waits  # a stall stays active while it lasts
             is_first_hit = state.hits == 1

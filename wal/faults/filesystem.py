@@ -49,7 +49,9 @@ class FaultFile:
     ) -> None:
         """Wrap `inner`, which is open for writing. With `dsync`, a write is a sync too."""
         self._dsync = mode is not None and mode.dsync
+        """Whether the file was opened with O_DSYNC, so that each write is also a sync."""
         self._direct = mode is not None and mode.direct
+        """Whether the file was opened with O_DIRECT, so that writes bypass the page cache."""
         self._inner = inner
         self._path = path
         self._board = board
@@ -191,6 +193,7 @@ class FaultFile:
         the data. Otherwise it runs first, so that its own duration overlaps with the emulated one.
         """
         emulated = self._board.emulated
+        # These are the file's dirty pages, which the emulated disk must write before the sync ends.
         works = emulated.unwritten(asked_ns, self._path)
         if isinstance(self._inner, WriteBackFile):
             emulated.sync(asked_ns, works, store)
@@ -260,6 +263,7 @@ class FaultFilesystem:
             raise wrong_type("board", "a FaultBoard", board)
         self.board = board
         self.has_slow_unlink: bool = getattr(inner, "has_slow_unlink", False)
+        """Whether a log should delete its files on another thread. The wrapped file system decides."""
         self._inner = inner
 
     @property

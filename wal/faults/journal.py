@@ -92,8 +92,11 @@ class Inode:
         self.below = below
         """None until its name is durable."""
         self.journal: list[Entry] = []
+        """The changes that a read must apply over the real file, oldest first."""
         self.size = 0 if below is None else below.size()
+        """The length that readers see, including the changes in the journal."""
         self.handles = 0
+        """How many times the file is open."""
         self.pending = below is None
         """Whether a change of its name is not synced."""
 
@@ -106,6 +109,7 @@ class Inode:
             return b""
         found = b"" if self.below is None else self.below.pread(length, offset)
         view = bytearray(found)
+        # The real file may be shorter than the file that readers see. Fill the difference with zeros.
         view.extend(bytes(length - len(found)))
         for entry in self.journal:
             entry.show(view, offset)
@@ -147,6 +151,7 @@ def tear_file(inode: Inode, draws: Stream) -> tuple[int, int]:
         else:
             ranges.append((entry.offset, entry.end))
     touched = sectors_of(ranges)
+    # Nothing can survive of a new file whose name has not reached the disk.
     if below is None or not touched:
         return len(touched), 0
     surviving = surviving_content(touched, old_size, inode.size, draws)
@@ -158,6 +163,7 @@ def tear_file(inode: Inode, draws: Stream) -> tuple[int, int]:
     if surviving.size != old_size:
         below.truncate(surviving.size)
     for offset, content in contents.items():
+        # Cut the sector at the surviving length, so that writing it does not extend the file again.
         within_file = content[: max(0, surviving.size - offset)]
         if within_file:
             below.pwritev([within_file], offset)

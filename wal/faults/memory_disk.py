@@ -44,6 +44,7 @@ class Inode:
         self.content = bytearray(content)
         self.durable = bytearray(content)
         self.dirty: list[tuple[int, int]] = []
+        """The byte ranges (start, end) that have changed since the last sync."""
 
     def write(self, offset: int, block: Buffer) -> None:
         """Write `block` to the visible content, and mark it as dirty. A gap before `offset` is filled with zeros."""
@@ -61,6 +62,7 @@ class Inode:
             del self.content[length:]
         else:
             self.content.extend(bytes(length - size))
+        # The bytes between the old and the new length have changed.
         self.dirty.append((min(length, size), max(length, size)))
 
     def sync(self) -> None:
@@ -129,6 +131,7 @@ class MemoryFile:
         self.path = path
         self._disk = disk
         self._mode = mode
+        # A file is open while it is in this set, which `MemoryDisk.kill` empties.
         disk.handles.add(self)
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
@@ -147,6 +150,7 @@ class MemoryFile:
     def allocate(self, offset: int, length: int) -> None:
         """See `File.allocate`."""
         size = len(self.inode.content)
+        # Append zeros up to the end of the range. If the file already includes the range, the write is empty.
         self._write("allocate", size, bytes(max(0, offset + length - size)))
 
     def truncate(self, length: int) -> None:
@@ -256,10 +260,12 @@ class MemoryDisk:
         self.handles: set[MemoryFile] = set()
         """Open files."""
         self.locked: set[str] = set()
+        """The paths of the locks that are held."""
         self.directories: set[str] = {"/"}
         self.names: dict[str, Inode] = {}
         """Files by path, as a reader sees them."""
         self.durable_names: dict[str, Inode] = {}
+        """Files by path, as a power cut would leave them."""
         self.pending: list[Change] = []
         """Changes of names that are not synced, in order."""
 
@@ -282,6 +288,7 @@ class MemoryDisk:
                 _change(self.durable_names, change)
         self.pending.clear()
         self.names = dict(self.durable_names)
+        # Sort the files, so that the same seed gives each file the same random draws.
         for path in sorted(self.names):
             self.names[path].lose(draws)
 
@@ -370,6 +377,7 @@ class MemoryDisk:
 
     def listdir(self, path: str) -> list[str]:
         """See `Filesystem.listdir`."""
+        # Cut the directory and its slash off each path.
         start = len(path) + 1
         return sorted(name[start:] for name in self.names if name.rpartition("/")[0] == path)
 

@@ -51,6 +51,7 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
     `sectors` has the numbers of the unsynced sectors, in ascending order. The file had `old` bytes when it was last
     synced, and has `new` bytes now.
     """
+    # Of eight equally likely cases, the two extremes get one each, and the two partial outcomes three each.
     case = draws.below(8)
     if case == 0:  # nothing survives
         return Remains(old, ())
@@ -60,6 +61,7 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
         kept = sectors[: draws.below(len(sectors) + 1)] if sectors else sectors
     else:  # the disk wrote in any order
         kept = [sector for sector in sectors if draws.bits() & 1]
+    # Toss a coin for whether the new length has reached the disk.
     size = new if draws.bits() & 1 else old
     return Remains(size, kept)
 
@@ -72,6 +74,7 @@ def ended_early(remains: Remains, old: int, draws: Stream) -> Remains:
     """
     sector_count = -(-remains.size // SECTOR_BYTES)  # rounded up
     ends = range(old // SECTOR_BYTES + 1, sector_count)
+    # The draw is 0, 1 or 2, and only 0 shortens the file.
     if not ends or draws.below(3):
         return remains
     end = draws.pick(ends)
@@ -82,5 +85,6 @@ def sectors_of(ranges: Iterable[tuple[int, int]]) -> list[int]:
     """Return the sectors that ranges of bytes (start, end) touch, in ascending order."""
     touched: set[int] = set()
     for start, end in ranges:
+        # Round the start down and the end up, so that partly touched sectors count.
         touched.update(range(start // SECTOR_BYTES, -(-end // SECTOR_BYTES)))
     return sorted(touched)

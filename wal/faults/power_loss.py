@@ -160,6 +160,7 @@ class WriteBackFilesystem:
         """Keep unsynced data in memory, and write the rest to `below`."""
         self._below = below
         self.has_slow_unlink: bool = getattr(below, "has_slow_unlink", False)
+        """Whether a log should delete its files on another thread. The real file system decides."""
         self._lock = threading.RLock()
         self._inodes: dict[str, Inode] = {}
         """Files that are open, have a journal, or were renamed, by their visible name."""
@@ -168,6 +169,7 @@ class WriteBackFilesystem:
         self._steps: dict[str, list[_Step]] = {}
         """Changes of names by directory."""
         self._weight = 0
+        """The bytes of unsynced data that all journals hold in memory."""
         self.on_moment: Callable[[Moment], None] = lambda _: None
         """Called within `power_off` if there is something to lose. To cut the power, it must end the
         process."""
@@ -221,6 +223,7 @@ class WriteBackFilesystem:
             del self._inodes[source]
             self._inodes[target] = inode
             inode.path = target
+            # Keep tracking the file until its new name is synced, and hide the old name, which the real disk still has.
             inode.pending = True
             self._gone.add(source)
             self._note(_Step("rename", target, source))
@@ -431,6 +434,7 @@ class WriteBackFilesystem:
         while steps:
             self._replay(steps[0])  # if this fails, the step stays for the next sync
             inode = steps.pop(0).inode
+            # Only the step of a creation has an inode.
             if inode is not None and inode.below is not None:
                 inode.handles += 1  # so that it stays open
                 created.append((inode, inode.below))

@@ -115,6 +115,7 @@ def missing_blocks(written: list[range], span: range) -> Iterator[range]:
     start = span.start - span.start % BLOCK
     end = rounded(span.stop)
     for part in written:
+        # The bytes from `start` to the next written part have no blocks. An empty range is false.
         if hole := range(start, min(end, part.start)):
             yield hole
         start = max(start, part.stop)

@@ -122,6 +122,7 @@ def write_log(
     size = 0
     part: list[Record] = []
     try:
+        # Opening has read the directory. Any frame in it belongs to an existing log.
         if found.frames:
             raise ValueError(f"{directory} already holds a log; name a new directory")
         for record in records:

@@ -53,8 +53,11 @@ class Follower:
         self._fs = fs
         self._directory = directory
         self._number = 0
+        """The number of the segment that is being read; 0 before the reading has begun."""
         self._offset = 0
+        """The offset in that segment at which the next read begins."""
         self._uid: int | None = None
+        """The id in all frames of that segment, which tells them from stale ones; None until a frame was read."""
         self._seen = -1
         """Position of the newest frame that was returned. Reading begins with it."""
         if behind is not None:

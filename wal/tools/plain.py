@@ -62,6 +62,7 @@ def _names_default_owner(fs: ReadFilesystem, directory: str) -> bool:
 def bounds_of(found: Recovered) -> tuple[int, int] | None:
     """Return the trimmed index and the last index of an intact log of `open_wal`; None for any other log."""
     bookmark = found.bookmark
+    # A log of `open_wal` has a bookmark, or at least the default owner.
     if bookmark is None and found.identity != OWNER:
         return None
     group = found.groups.get(GROUP) or GroupLog()
@@ -151,10 +152,12 @@ class _Salvage:
         self._take_gap(end, sealed_end - FRAME_BYTES_MIN)
         if found.last is not None:
             # Skip every index that the unreadable end may hold, so that none is given out twice.
+            # A record takes at least `_RECORD_BYTES_MIN` bytes, which limits how many fit there.
             hidden_records_max = self._unknown_bytes // _RECORD_BYTES_MIN
             found.last = max(found.last + hidden_records_max, found.trimmed)
         if is_bookmark_damaged:
             found.is_trim_in_doubt = True
+        # If no intact data names the owner, look for the default owner's id in the damaged frames.
         if not found.owners and _names_default_owner(self._fs, self._directory):
             found.owners.add(OWNER)
         return found
@@ -170,6 +173,7 @@ class _Salvage:
         for sight in walk(self._fs, self._directory):
             if sight.damage is not None:
                 self._found.frames_damaged += 1
+            # Even the header is unreadable. These bytes count as a gap when the next readable frame is found.
             if sight.size is None or sight.sequence is None:
                 continue
             if sight.sequence != expected_sequence:
@@ -207,6 +211,7 @@ class _Salvage:
         found = self._found
         header = sight.header
         assert header is not None
+        # These frames only mark a clean stop and a start. They hold no records and no trim.
         if header.kind in (Kind.SEAL, Kind.OPEN):
             return
         if sight.damage is None:
@@ -224,6 +229,7 @@ class _Salvage:
         elif sight.damage is not None:
             # A checkpoint after the first one only repeats the trims of earlier frames.
             may_hold_new_trim = is_first or header.kind is Kind.HARD_STATE
+            # The bookmark already includes every trim before `_known_end`.
             if may_hold_new_trim and sight.position >= self._known_end:
                 found.is_trim_in_doubt = True
         elif header.kind is Kind.HARD_STATE:

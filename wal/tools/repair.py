@@ -150,6 +150,7 @@ def repair(
             done.damage = "an interrupted repair"
         else:
             try:
+                # Run the checks of a normal opening. If they pass, there is nothing to repair.
                 recover(fs, directory)
             except (CorruptLogError, IdentityMismatchError) as error:
                 done.damage = damage_text(error)
@@ -276,6 +277,7 @@ def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
     log = found.groups[GROUP]
     if log.term != TERM or log.vote != 0 or len(log.config) != _INDEX_BYTES:
         return False
+    # A trimmed index cannot exceed the last index that the log ever had, including lost records.
     last_index = max([log.last_index, *(loss.last for loss in trial.losses)])
     return int.from_bytes(log.config, "little") <= last_index
 
@@ -309,9 +311,11 @@ def _salvage_plain(
         count=sum(ref.count for ref in group.batches if ref.size),
         trimmed_index=found.trimmed,
         next_index=found.last + 1,
+        # `kept` is a prefix of `live`. A batch of size 0 only stands for records that an earlier repair has lost.
         readable_later=sum(ref.count for ref in live[len(kept) :] if ref.size),
         is_trim_in_doubt=found.is_trim_in_doubt,
     )
+    # The 0 stands for the log's end position, which `_rebuild` fills in when it has written the new log.
     bookmark = Bookmark(owner, 0, found.last, found.trimmed)
     return Recovered(directory, {GROUP: group}, owner, bookmark=bookmark)
 
@@ -354,6 +358,7 @@ def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recover
             done.frames_damaged += 1
             continue
         header = sight.header
+        # These frames only mark a clean stop and a start. They hold no state of a group.
         if header.kind in (Kind.SEAL, Kind.OPEN):
             continue
         done.frames_kept += 1
@@ -501,6 +506,7 @@ def _rebuild(
     The batches are read from `copy`, the copy of the damaged log. These are steps 2 to 4 of the module's docstring.
     """
     fresh = f"{directory}.repaired"
+    # Remove what an earlier repair has left there.
     if fs.exists(fresh):
         for name in fs.listdir(fresh):
             fs.unlink(f"{fresh}/{name}")
@@ -516,6 +522,7 @@ def _rebuild(
     if found.bookmark is not None:
         with closing(BookmarkFile(fs, fresh)) as file:
             file.open(found.bookmark._replace(end=written.end))
+    # Remove the damaged segments and the spare files. Then move the new files into their place.
     for name in fs.listdir(directory):
         if segment_number(name) or spare_number(name):
             fs.unlink(f"{directory}/{name}")

@@ -48,6 +48,7 @@ def _codec(sight: Sight) -> str | None:
     header = sight.header
     if header is None or not header.flags:
         return None
+    # The flags of a header hold the number of its codec.
     known = {int(codec): codec.name.lower() for codec in Codec}
     return known.get(header.flags, f"codec {header.flags}")
 
@@ -124,6 +125,7 @@ class Shower:
         self._as_hex = as_hex
         self._is_plain = is_plain(fs, directory)
         self._trimmed = 0
+        """The index up to which a plain log is trimmed, according to its bookmark file; 0 if unknown."""
         with suppress(CorruptLogError):  # `dump` and `verify` report it
             if (bookmark := read_bookmark(fs, directory)) is not None:
                 self._trimmed = bookmark.trimmed_index
@@ -164,6 +166,7 @@ class Shower:
             return f"trim to {header.base_index}"
         if header.kind is not Kind.BATCH:
             return None
+        # A repair leaves a batch without a body in place of lost records.
         if not header.payload_len:
             return "lost in a repair"
         if header.base_index + header.count - 1 <= self._trimmed:

@@ -130,13 +130,16 @@ class Snapshot:
         self._fs = fs
         self._directory = directory
         self._contents: dict[str, bytes] = {}
+        """The saved content of `BOOKMARK` and `SEALED`, by path."""
         for name in _NOTES:
             if fs.exists(path := f"{directory}/{name}"):
                 with closing(fs.open_read(path)) as file:
                     self._contents[path] = file.pread(_PAGE_BYTES, 0)
+        # List those two files only if they were saved above, even if one has appeared or vanished since.
         self._names = [name for name in fs.listdir(directory) if name not in _NOTES]
         self._names += [name for name in _NOTES if f"{directory}/{name}" in self._contents]
         self._ends: dict[str, _End] = {}
+        """The saved end of the newest segment, by its path. Empty if the log has no segment."""
         numbers = segment_numbers(self, directory)
         if numbers:
             newest = f"{directory}/{segment_name(numbers[-1])}"
@@ -185,6 +188,7 @@ def _read_end(file: ReadFile, number: int) -> _End:
                     for offset, prefix in scan_frames(file, stop.offset)
                     if prefix.segment_uid == first.uid
                 )
+                # Add room for one more header, because the writer may have begun the next frame.
                 limit = min(size, max(frame_ends, default=stop.offset) + FRAME_BYTES_MIN)
     # Read the last page first. Otherwise we could save an unfinished frame, and then a later frame
     # which says that the unfinished one is durable. That would look like damage.
@@ -211,6 +215,7 @@ def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
                 prefix = decode_prefix(chunk[place : place + FRAME_BYTES_MIN])
                 durable = prefix.durable_pos - position_at(number, 0)
                 # The durable position may lie in an earlier segment, which makes `durable` negative.
+                # The result must also not lie beyond this frame's own offset.
                 return max(0, min(durable, chunk_offset + place))
             place = chunk.rfind(uid_bytes, 0, place)
     return 0
@@ -229,6 +234,7 @@ class _Sample(GroupLog):
 
     def place(self, ref: BatchRef) -> None:
         """Remember a batch only if it has no body, or contains one of the `kept` indexes."""
+        # Find the first kept index that is not before the batch.
         at = bisect_left(self.kept, ref.base_index)
         has_kept_index = at < len(self.kept) and self.kept[at] <= ref.last_index
         if not ref.size or has_kept_index:
@@ -237,6 +243,7 @@ class _Sample(GroupLog):
     def _move(self, ref: BatchRef) -> None:
         """Note the index of a batch that was copied. Check the copy only in the second pass, which keeps originals."""
         self.named.add(ref.base_index)
+        # `kept` is empty in the first pass.
         if self.kept:
             GroupLog._move(self, ref)
 
@@ -279,6 +286,7 @@ def recovered(
     row is real, and is raised. If the attempts run out, this raises OSError (EBUSY).
     """
     previous_error: CorruptLogError | FileNotFoundError | None = None
+    # Allow one more attempt for each segment, because the release of each can make one attempt fail.
     for _ in range(_ATTEMPTS_MAX + len(segment_numbers(fs, directory))):
         try:
             return read(Snapshot(fs, directory), directory)
@@ -366,6 +374,7 @@ def _walk_file(file: ReadFile, number: int, durable_end: int, start: int) -> Ite
     while True:
         stop = Stop()
         yield from map(Sight.of, read_frames(file, number, stop, start=offset, uid=uid))
+        # Look for frames of this segment after the place at which the reading has stopped.
         later_offsets = []
         proved_end = durable_end
         for later_offset, prefix in scan_frames(file, stop.offset + 8):  # frames are 8-byte aligned
