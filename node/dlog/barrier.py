@@ -32,8 +32,11 @@ class ReadBarrier:
     def __init__(self, loop: Loop, root: GroupRuntime) -> None:
         self._loop = loop
         self._root = root
+        """Group 0."""
         self._followed = -1
+        """The index of group 0 at which the node last read the catalog and the members."""
         self._turned = Signal()
+        """Fires in every turn of the node, so that `confirm` checks its conditions again."""
 
     @property
     def is_awaited(self) -> bool:

@@ -121,9 +121,11 @@ class LogSpec(_Topic, frozen=True):
         replication = self.replication
         nodes = self.candidates(members, sequencer)
         if replication.copysets == "partition":
+            # Order the nodes by a hash of the partition, so that partitions spread evenly. Put the sequencer first.
             order = sorted(rendezvous(partition, nodes), key=lambda node: node != sequencer)
             if regions:  # a dead node must not take the turn of its region
                 order = alternating(sorted(order, key=lambda node: node not in up), regions)
+            # Look up the nodes that were explicitly assigned to this partition, if there are any.
             for listed, assigned in zip(self.partitions, self.assigned, strict=False):
                 if listed.id == partition:
                     order = _assigned_first(assigned, order)
@@ -177,6 +179,8 @@ class LogSpec(_Topic, frozen=True):
                 for sequencer in up
             )
 
+        # While a seal is possible, every acknowledged record has a copy on a live node. A failover and a read both
+        # need a new sequencer, and so both a seal and a Raft majority.
         durable = tolerated(placement.can_seal, len(members))
         return Promises(
             durable=durable,

@@ -17,12 +17,14 @@ class CatalogWatch:
 
     def __init__(self, root: GroupRuntime) -> None:
         self.root = root
+        """Group 0."""
         self.applied = -1
         """The applied index of group 0 at the last poll."""
         self.poll_at = -FOREVER
         self.is_valid = False
         """Whether the catalog exists and could be decoded."""
         self._revision = 0
+        """The revision of the catalog's key when it was last decoded; 0 if the key did not exist."""
 
     def item(self) -> Item | None:
         """Return the stored catalog, if there is one. Group 0 must not be loading."""

@@ -83,6 +83,7 @@ class Cleaner:
         self._host = host
         self._progress: defaultdict[int, _Progress] = defaultdict(_Progress)
         self._wanted: dict[int, Future[bool]] = {}
+        """The passes that `compact` has requested and that have not begun: the future result, by partition."""
 
     def compact(self, partition: int) -> Future[bool]:
         """Request a pass up to the checkpoint, regardless of segments.
@@ -110,6 +111,7 @@ class Cleaner:
         self._wanted = {}
         for partition, done in requested.items():
             known = self._host.partitions.get(partition)
+            # The bytes that remain after the pass. None means that the pass did not run.
             left = None
             if known is not None and not storage.log.disk_full:
                 left = await self._run_pass(
@@ -134,6 +136,8 @@ class Cleaner:
     async def _compact_if_grown(self, storage: Storage, known: Known, progress: _Progress) -> None:
         """Compact a partition without segments once it has grown by half of what the last pass left."""
         checkpoint = known.state.checkpoint
+        # A pass reads the whole partition. Waiting for growth in proportion to its size bounds the work per new byte:
+        # if 100 MB are left, the next pass begins after 50 MB more.
         if checkpoint.totals.size > progress.due:
             left = await self._run_pass(storage, known, known.log, checkpoint.offset)
             if left is not None:
@@ -160,6 +164,7 @@ class Cleaner:
                 break
             progress.cleanable = progress.closed.popleft()
         end, totals = progress.cleanable
+        # The old segments hold the bytes added since the last pass (dirty), plus the bytes that this pass left.
         dirty = totals.size - progress.cleaned
         if dirty > rules.dirty_ratio * (dirty + progress.left):
             left = await self._run_pass(storage, known, log, end)
@@ -283,6 +288,7 @@ class _Keys:
     def __init__(self) -> None:
         self._seen: set[bytes] = set()
         self._room = KEYS_BYTES_MAX
+        """The bytes of memory that are left for further keys."""
         self._markers: dict[int, Origin] = {}
         """The next marker of each producer."""
 
@@ -300,6 +306,7 @@ class _Keys:
         records = unpack_records(batch.payload)
         removed = False
         origin = batch.head.origin
+        # The pass goes backwards, so it has already seen the marker that ends this batch's transaction, if any.
         ending = self._markers.get(origin.producer, Origin())
         has_commit_marker = ending.transaction == origin.transaction and ending.marker == "commit"
         is_committed = not origin.transaction or has_commit_marker

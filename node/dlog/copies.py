@@ -100,6 +100,7 @@ async def fetch(loop: Loop, wanted: Sequence[Found], timeout: int) -> list[Batch
         if size >= READ_BYTES:
             break
     first = wanted[0].head
+    # The average size of a reply. On emulated hardware, it extends the timeout.
     reply_bytes = size // len(offsets_by_node)
     reads = [
         loop.ask(node, Read(first.partition, first.epoch, offsets), timeout, reply_bytes)

@@ -54,6 +54,7 @@ def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes
     if rule != "cidon":
         return tuple(combinations(nodes, copies))
     found = set()
+    # Each round gives a node `copies - 1` partners, so this many rounds give it about `scatter` partners.
     for permutation in range(ceil(scatter / max(1, copies - 1))):
         ring = 2 * rendezvous(permutation, nodes)  # doubled, so that the last copyset wraps around
         found |= {
@@ -87,6 +88,7 @@ def possible_across(
     answer.
     """
     region_of = dict(zip(nodes, regions, strict=True))
+    # Taking nodes from the regions in turn gives the most even spread that a copyset can have.
     best = region_counts(alternating(nodes, region_of)[:copies], region_of)
     if rule != "cidon":
         return tuple(
@@ -95,6 +97,7 @@ def possible_across(
             if region_counts(copyset, region_of) == best
         )
     found = set()
+    # Each round gives a node `copies - 1` partners, so this many rounds give it about `scatter` partners.
     for permutation in range(ceil(scatter / max(1, copies - 1))):
         # Form copysets from the least used nodes, until every node is in one.
         uses = dict.fromkeys(rendezvous(permutation, nodes), 0)
@@ -114,6 +117,7 @@ def in_further_regions(holders: Nodes, candidates: Nodes, regions: Regions) -> N
     # Pick one candidate in each region. The order is a hash, so every node makes the same choice.
     others = {regions.get(node): node for node in rendezvous(holders, candidates)}
     further = tuple(node for region, node in others.items() if region not in covered)
+    # For example, three holders in two regions need one further region.
     return further[: len(holders) - len(covered)]
 
 
@@ -124,6 +128,7 @@ def with_substitutes(nodes: Nodes, members: Nodes, copies: int = 0) -> Nodes:
     If `nodes` has fewer than `copies` nodes because the cluster was too small, add members up to that number. The
     substitutes are chosen by a hash, so every node chooses the same ones.
     """
+    # The nodes that are still members come first, and then the possible substitutes.
     order = sorted(rendezvous(nodes, members), key=lambda member: member not in nodes)
     return tuple(sorted(order[: max(copies, len(nodes))]))
 

@@ -52,6 +52,8 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
     is_answerable = await host.loop.until(has_answer, known.changed, request.wait_ms * MS)
     state = known.state
     sequencer = sequencers.get(request.partition)
+    # The sequencer may tell a reader its end only after a sync. If the checkpoint already covers the requested
+    # offset, answer from the checkpoint instead, whose records are durable.
     has_unsynced = sequencer is not None and not sequencer.syncs.has(sequencer.released)
     if has_unsynced and is_answerable and is_in_checkpoint() and not request.is_producer:
         sequencer = None  # a reader of older records need not wait for a sync
@@ -96,6 +98,7 @@ async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Fol
     await host.loop.until(
         lambda: is_deposed() or sequencer.knows_end, known.changed, _READY_NS + host.loop.slack_ns
     )
+    # This is the long poll. The wait above only gave a new sequencer time to finish its recovery.
     await host.loop.until(has_news, known.changed, request.wait_ms * MS)
     if is_deposed():
         raise RefusalError(Problem.NOT_SEQUENCER)

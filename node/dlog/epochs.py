@@ -108,6 +108,7 @@ class PartitionState(Value, frozen=True):
                 "only the newest epoch is open, and offsets have no holes"
             )
         # These epochs are all closed, so `limit` returns their end and ignores its argument.
+        # An epoch still has records if it ends after its own start, and after the trimmed offsets.
         kept = (
             epoch for epoch in self.epochs[:-1] if epoch.limit(0) > max(epoch.start, self.start)
         )

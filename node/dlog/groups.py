@@ -35,6 +35,7 @@ class GroupWatch:
         self.has_more = False
         """Whether there are more than `KEYS_MAX` keys."""
         self._revision = -1
+        """The revision of group 0's keys when the consumer groups were last read."""
         self._read_at = -SECOND
 
     def check(self, state: State, now: int) -> None:
@@ -62,6 +63,7 @@ def _name_in_key(item: Item) -> bytes:
 def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
     """Summarise one consumer group from its keys. Malformed keys are skipped."""
     generation = _Generation()
+    # The number of the generation, which is how often its key has been written.
     number = 0
     members = []
     offsets = []

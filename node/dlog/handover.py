@@ -26,13 +26,20 @@ DRAIN_NS: Final = SECOND
 
 
 class Handovers:
-    """The appends of one node, by their Raft groups."""
+    """Counts one node's batches in flight, so that a *handover*, the planned end of a term, can wait for them.
+
+    To *drain* a Raft group is to refuse its new batches while waiting for those in flight.
+    """
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
         self._answered = Signal()
+        """Fires whenever a count in `_appends` changes, so that `drain` checks it again."""
         self._appends = Counter[GroupRuntime]()
+        """The number of batches in flight, by Raft group."""
         self._drains = Counter[GroupRuntime]()
+        """The number of running calls of `drain`, by Raft group. While a group has any, `append` refuses its
+        batches."""
 
     async def append(
         self, group: GroupRuntime, sequencer: Sequencer | None, request: Append
@@ -45,7 +52,8 @@ class Handovers:
         core = group.core
         if core.role not in (Role.LEADER, Role.CANDIDATE):
             raise RefusalError(Problem.NOT_SEQUENCER)
-        # A redirect between two terms of this node would let later batches overtake this one.
+        # Between two terms of this node, answer NOT_READY. NOT_SEQUENCER would redirect the producer to another
+        # node, and its later batches could overtake this one meanwhile.
         is_term_ending = core.hands_over or self._drains[group]
         if not sequencer or sequencer.term != core.term or is_term_ending:
             raise RefusalError(Problem.NOT_READY, "the term changes")

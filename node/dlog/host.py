@@ -42,6 +42,7 @@ class Known(msgspec.Struct):
         # A write needs W storage nodes, and one more node if the sequencer stores no copy itself.
         nodes_min = replication.w if self.log.sequencer_stores else replication.w + 1
         for epoch in self.state.epochs:
+            # The epoch is open, or it has records that are not trimmed.
             if epoch.end is None or epoch.end > max(epoch.start, self.state.start):
                 node_set = NodeSet(
                     log=self.log.name,

@@ -61,6 +61,7 @@ class SparseCounter:
         self._block = block
         self._limit = limit
         self._failure = ""
+        """Why the file cannot grow any more; empty while it can."""
         self._file = path.open("ab", buffering=0)
         try:
             self.reserved = self._claim(at_least)
@@ -69,16 +70,19 @@ class SparseCounter:
             self._file.close()
             raise
         self._next = self.reserved
+        """The next number to give out. An earlier process may have used any number below `reserved`."""
 
     def _claim(self, at_least: int) -> int:
         """Lock the file, and return its size. Raises `IdError` if it is in use, or smaller than `at_least`."""
         try:
+            # Several processes may share a "ticket" counter. The other variants need the file for themselves.
             mode = fcntl.LOCK_SH if self._variant == "ticket" else fcntl.LOCK_EX
             fcntl.flock(self._file, mode | fcntl.LOCK_NB)
         except BlockingIOError:
             raise IdError(
                 f"{self._path}: the counter is in use; only tickets can be shared"
             ) from None
+        # The file may be new. Make its name durable, or a crash could restart the counter at 0.
         sync_path(self._path.parent)
         size = os.fstat(self._file.fileno()).st_size
         if size < at_least:
@@ -193,6 +197,7 @@ class Snowflake:
         self._wall_ms = wall_ms
         self._window_ms = window_ms
         self._time_ms = mark.reserved
+        """The time in the latest id. It begins at the durable mark, above every id of an earlier process."""
         self._sequence = 0
 
     def take(self, count: int = 1) -> range:

@@ -12,6 +12,7 @@ from node.policy.readiness import StageMeter, lag_limit_ns
 from node.raft.types import NEVER
 
 _RECORDS: Final = -1
+"""The key of this lag in `OwnLags`, whose other keys are the numbers of Raft groups."""
 
 
 class RecordLag:
@@ -39,5 +40,6 @@ class RecordLag:
                 overdue += head.size
         written = storage.written_bytes
         limit_ns = lag_limit_ns(core.timeouts.low)
+        # Estimate the time from the bytes written so far to the goal, which includes the overdue bytes.
         lag_ns = self._meter.estimate(written, written + overdue, now, limit_ns)
         policy.own_lags.note(_RECORDS, lag_ns, "disk", now, limit_ns)

@@ -27,6 +27,7 @@ class Liveness:
         """The cached result of `up`. Empty: it must be computed again."""
         self._disconnected: set[int] = set()
         self._gray: set[int] = set()
+        """The graylist: the connected nodes that failed the last probe. New epochs avoid them until `_gray_until`."""
         self._gray_until = NEVER
 
     def begin_turn(self) -> None:

@@ -79,6 +79,7 @@ class Signal:
 
     def __init__(self) -> None:
         self.waiting: dict[Future[None], Callable[[], object]] = {}
+        """For each waiting coroutine: the future that wakes it, and the condition that it waits for."""
 
     def fire(self) -> None:
         """Wake the waiting coroutines whose condition holds."""
@@ -115,11 +116,14 @@ class Loop:
         self.allowance_ns: Callable[[int], int] | None = None
         """On emulated hardware: how much longer a reply may take, with so many bytes under way."""
         self._bytes_asked = 0
+        """The payload bytes of the requests that are still in flight, or of their expected replies."""
         self._send = send
         self._is_crossing = is_crossing
         self._numbers = count(first_number)
         self.tasks: dict[Task, object] = {}
+        """The running coroutines, each with the owner by which `cancel` selects it."""
         self._ready: deque[Task] = deque()
+        """The coroutines that `run` can continue now."""
         self._timers: list[_Timer] = []
         self._pending: dict[int, tuple[int | None, Future[Any]]] = {}
         """By number: the node that was asked (None for a timer), and who waits."""
@@ -181,6 +185,7 @@ class Loop:
         """
         end = timer.timeout_at
         if self.allowance_ns is not None:
+            # Allow for the bytes that were in flight when the request was sent, or for those now if they are more.
             end += self.allowance_ns(max(timer.bytes_ahead, self._bytes_asked))
         if self.now < end:
             return min(end - self.now, _POLL_AGAIN_NS)
@@ -246,6 +251,7 @@ class Loop:
         while not condition():
             if self.now >= end:
                 return False
+            # `woken` is set by the timeout, or by `signal.fire` once the condition holds.
             number, woken = self._expect(None, None if timeout is None else end - self.now)
             signal.waiting[woken] = condition
             try:

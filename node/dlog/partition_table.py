@@ -29,7 +29,7 @@ class _Position(NamedTuple):
 
 
 class PartitionTable:
-    """The only writer of `Host.partitions`."""
+    """This node's table of partitions and their sequencers. It is the only writer of `Host.partitions`."""
 
     def __init__(
         self, host: Host, raft: MultiRaft, groups: PartitionGroups, storage_node: StorageNode
@@ -44,6 +44,7 @@ class PartitionTable:
         self._raft = raft
         self._storage_node = storage_node
         self._positions: dict[GroupId, _Position] = {}
+        """For each Raft group that has partitions: its applied index and the term led, when it was last read."""
         self._revisions: dict[int, int] = {}
         """By partition: the revision of the state that was last decoded."""
 

@@ -120,12 +120,14 @@ class Producers:
                 )
                 raise RefusalError(Problem.NOT_READY, reason)
         if known is None:
+            # A sequence above 0 means that the producer has sent earlier batches, which this table has not seen.
             lacks_earlier_batches = origin.sequence and not is_next
             if origin.producer and (lacks_earlier_batches or self._may_have_forgotten(tried_from)):
                 raise RefusalError(Problem.UNKNOWN_PRODUCER)
             return
         if origin.epoch < known.epoch or self.is_past(origin):
             raise RefusalError(Problem.FENCED)
+        # The sequence continues after the producer's last batch. In a new producer epoch it begins at 0.
         last = known.batches[-1] if known.batches and known.epoch == origin.epoch else None
         expected = (last.sequence + last.count) % SEQUENCES if last else 0
         if origin.sequence != expected:
@@ -135,6 +137,7 @@ class Producers:
         """Tell whether the table may have evicted a producer that has written at this offset or later."""
         if offset is None or len(self._states) < PRODUCERS_MAX:
             return False
+        # Every evicted producer last wrote before the one that is next to be evicted.
         return offset < self._silent_longest().offset
 
     def _silent_longest(self) -> ProducerState:

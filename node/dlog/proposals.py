@@ -24,6 +24,7 @@ class Proposals:
         self._loop = loop
         self._groups = groups
         self._queued: dict[GroupRuntime, list[commands.Operation]] = {}
+        """By Raft group: the puts of partition states that `flush` will write."""
         self._queued_bytes = 0
 
     def propose(self, partition: int, term: int, state: PartitionState) -> bool:

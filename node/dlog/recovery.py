@@ -39,6 +39,7 @@ class Recovery:
         """Whether nodes that have left the cluster count as sealed and empty."""
         self._host = host
         self._seal = Seal(partition, term, epoch.number, start)
+        """The request that seals a storage node. It also holds the partition, our term and the start offset."""
         self._placement = epoch.placement
 
     async def seal(self) -> dict[int, Heads]:
@@ -52,6 +53,7 @@ class Recovery:
 
         def is_enough(replies: Replies) -> bool:
             """Tell whether the sealed nodes, including those in `replies`, leave the others without a write quorum."""
+            # If the operator accepts a loss, the nodes that have left the cluster count as sealed.
             given_up = nodes - set(self._host.members) if self.accepts_loss else ()
             return self._placement.can_seal({*sealed, *only(Heads, replies), *given_up})
 
@@ -70,6 +72,7 @@ class Recovery:
                 self.problem += (
                     "; to continue without removed nodes: raftdeck dlog seal LOG --accept-loss"
                 )
+            # Refusals arrive at once, so pause before the retry. The pause grows with the timeout.
             await loop.sleep(timeout // 16)
 
     def tail(self, sealed: Mapping[int, Heads]) -> list[Found]:
@@ -120,6 +123,7 @@ class Recovery:
         request = Store(head.partition, self._seal.term, head, batch.payload)
         nodes = set(head.copyset) & host.liveness.up()
         for timeout in growing_timeouts():
+            # Read the members in each attempt, because the cluster may shrink meanwhile.
             needed = min(quorum, len(host.members)) - len(holders)
             replies = await copies.store(
                 host.loop, nodes - holders, request, needed, timeout, late=holders

@@ -58,6 +58,7 @@ class Repair:
 
     def __init__(self, host: Host, storage: Storage) -> None:
         self.repaired = 0
+        """How many records this repair has copied from other nodes."""
         self.has_begun = False
         """Whether the members are confirmed. A node that replays old ones must not copy for them."""
         self._host = host
@@ -151,6 +152,8 @@ class Repair:
         if epoch is not None and start < state.checkpoint.offset:
             end = epoch.limit(state.checkpoint.offset)
             nodes = epoch.placement.nodes
+            # This node may owe a copy if it is one of the epoch's nodes, if the epoch has fewer than N nodes, or if
+            # it may have to replace a node that has left the cluster.
             is_short = len(nodes) < epoch.placement.replication.n
             may_need_copies = (
                 self._host.node in nodes or is_short or self._has_former_members(epoch)
@@ -205,6 +208,7 @@ class Repair:
         `spare` are the nodes that may take extra copies in further regions (`_spare_nodes`).
         """
         host = self._host
+        # Look at this node's own copies first. If they have no gap, no other node needs to be asked.
         local = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
         if not any(isinstance(part, Gap) for part in local):
             return local[-1].end, []

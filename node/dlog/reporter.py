@@ -32,8 +32,10 @@ class StatusReporter:
         self._storage_node = storage_node
         self._catalog = catalog
         self._consumers = GroupWatch()
+        """The cached consumer groups."""
         self._node_sets: tuple[NodeSet, ...] = ()
         self._node_set_regions: tuple[tuple[str, ...], ...] = ()
+        """For each of the cached `_node_sets`, the region of each of its nodes."""
         self._layout_version = -1
         """`PartitionTable.layout_version` when the node sets were collected."""
 

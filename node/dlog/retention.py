@@ -57,10 +57,13 @@ class Retention:
         self._known = known
         self._sequencer = sequencer
         self._expired = 0
-        """The settings `_searched` allow a trim up to this offset."""
+        """The last search found that the records below this offset have expired."""
         self._searched = (0, 0, False)
+        """The retention settings (`_settings`) at the last search for expired records."""
         self._searched_size = 0
+        """The partition's total size at that search."""
         self._silent: set[int] = set()
+        """The members that have not answered the current search for open transactions (`_stable_at`)."""
 
     @property
     def needed(self) -> set[int]:
@@ -94,6 +97,7 @@ class Retention:
                 await host.confirm()
                 if settings == self._settings():
                     sequencer.trim(offset)
+            # A size limit can be exceeded quickly, so it is checked more often than a time limit.
             await host.loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
             # Searching asks other nodes, so pause longer, unless expired records only wait for a transaction to
             # end.
@@ -131,9 +135,12 @@ class Retention:
         sequencer = self._sequencer
         offset = 0
         if 0 < retain_bytes < sequencer.totals.size:
+            # A batch may go if at least `retain_bytes` follow it, that is, if its running total is at most size -
+            # retain_bytes. `search` passes the totals strictly below its limit, hence the + 1.
             offset = await sequencer.search("size", sequencer.totals.size - retain_bytes + 1)
         if retain_s:
             now_ms = self._host.wall_ms()
+            # The grace period is 1 % of the retention time, up to `_GRACE_S_MAX`.
             grace_s = min(retain_s // _SEARCHES_MAX, _GRACE_S_MAX)
             arrived_ms = now_ms - 1000 * (grace_s if is_dated else retain_s)
             end = await sequencer.search("appended_ms", max(0, arrived_ms))
@@ -152,6 +159,7 @@ class Retention:
         host = self._host
         state = self._known.state
         producer_states, _ = self._sequencer.producers()
+        # If no known producer uses transactions, a trim cannot cut one.
         if not any(producer.transaction for producer in producer_states):
             return end
         producers = Producers()

@@ -169,32 +169,37 @@ class Sequencer:
         self._meter = meter or WriteMeter()
         self.phase: Phase = "sealing"
         self.began_ns: dict[str, int] = {}
+        """When each phase first began."""
         self.released = known.state.checkpoint.offset
+        """The offset below which all batches have their write quorum."""
         self.next_offset = self.released
+        """The offset that the next batch gets. The batches from `released` up to here are in `_window`."""
         self._host = host
         self._loop = host.loop
         self._known = known
         self._id = known.partition.id
         self._state = known.state
-        """As we have last proposed it."""
+        """The partition's state as we have last proposed it to Raft. `_known.state` is the committed one."""
         self._problem = ""
         self._blocker: _Blocker | None = None
         self._recovery: Recovery | None = None
         self.totals = known.state.checkpoint.totals
         self._producers = Producers(known.state.checkpoint.producers, known.state.checkpoint.open)
-        """Both are as of `released`."""
+        """The producer table with the released batches only. `totals` covers the same batches."""
         self._accepted = Producers()
-        """As of `next_offset`."""
+        """The producer table that also includes the batches in flight. New batches are checked against it."""
         self._window = _Window(host)
         self._tail_batches = 0
         """The batches after the committed checkpoint, including those in the window."""
         self.retention = Retention(host, known, self)
         self.syncs = Syncs(host, self._id)
         self._unconfirmed_at: int | None = None
+        """Since when `_confirm` has been waiting for group 0; None while it is not waiting."""
         self._refused_at = NEVER
         """When a batch last found no space or no copyset, unless one was released since."""
         self._repair_target = _RepairTarget()
         self._is_spreading = False
+        """Whether the task of `spread_copies` is running."""
         self._loop.spawn(self._run(), self)
 
     @property
@@ -272,6 +277,7 @@ class Sequencer:
             placement = self._state.epochs[-1].placement
             up = self._host.liveness.up()
             down = set(placement.nodes) - up
+            # Dead nodes are a problem only if this epoch cannot write without them, and a new epoch cannot help.
             if down and not placement.can_write(up) and not self._can_renew():
                 return f"{Problem.NO_QUORUM}: {names(down)} down"
         if self.unconfirmed_ns > SECOND + self._loop.slack_ns:
@@ -325,6 +331,7 @@ class Sequencer:
         self._enter("opening")
         await self._confirm()
         await self._await_contact()
+        # Check again after each wait, because the confirmed catalog may bring a new blocker.
         while blocked := self._find_blocker():
             self._blocker, number = blocked
             self._problem = self._blocker.value.format(number)
@@ -356,6 +363,7 @@ class Sequencer:
         recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
         self._recovery = recovery
         tail: list[copies.Found] = []
+        # Begin again with the seal whenever a surviving batch cannot be fetched from its holder.
         for timeout in growing_timeouts():
             self._enter("sealing")
             tail = recovery.tail(await recovery.seal())
@@ -392,6 +400,7 @@ class Sequencer:
             placement_expected = self._choose_placement(expected - liveness.graylist())
             if placement_now == placement_expected:
                 return
+            # Poll often at first, and less often the longer the wait has lasted.
             await loop.sleep(max(MS, (loop.now - began) // 16))
 
     def _working_nodes(self) -> set[int]:
@@ -480,6 +489,7 @@ class Sequencer:
         """
         host = self._host
         while self._could_spread(set(host.members)):
+            # Sleep until the next multiple of the interval, so that all partitions share one wake-up.
             await self._loop.sleep(_SPREAD_NS - self._loop.now % _SPREAD_NS)
             if not self._could_spread(self._working_nodes()):
                 continue
@@ -551,6 +561,7 @@ class Sequencer:
             await self._loop.until(
                 lambda: released_batches() >= CHECKPOINT_BATCHES, changed, wait_ns
             )
+            # Count before the commit, because batches that are released during it may not be in the checkpoint.
             covered = released_batches()
             await self._commit()
             self._repair_target.add_checkpoint(self._known.state.checkpoint.offset, self._loop.now)
@@ -589,6 +600,8 @@ class Sequencer:
         try:
             self._accepted.check(origin, request.tried_from, is_next=request.is_next)
         except RefusalError as error:
+            # The producer says that no earlier batch is on its way, yet one is missing here. Before reporting that,
+            # make sure that this node has not been replaced as the sequencer.
             if request.is_next and error.problem is Problem.OUT_OF_ORDER:
                 await self.confirm_term()  # a successor may have the missing batch
             raise
@@ -679,6 +692,7 @@ class Sequencer:
         late: set[int] = set()
         for timeout in growing_timeouts():
             nodes = lacking & self._host.liveness.up()
+            # A node of the copyset is down and misses this batch, so it must repair before it counts as caught up.
             if nodes != lacking:
                 self.note_missed()
             replies = await copies.store(self._loop, nodes, request, needed, timeout, late=late)
@@ -758,6 +772,7 @@ class Sequencer:
             request = Search(self._id, epoch.number, offset, epoch.limit(released), total, limit)
             replies = await self._loop.ask_all(self._host.liveness.up(), request, SECOND)
             offset = max([offset, *(done.offset for done in only(Done, replies).values())])
+            # The limit is reached within this epoch, so later epochs need no search.
             if offset < request.end:
                 break
         return offset

@@ -43,6 +43,7 @@ class RequestServer:
         self._watchdog = watchdog
         self._handovers = handovers
         self._waiting_reads = 0
+        """How many reads are waiting in `_wait_for_turn_to_read`."""
 
     async def serve(self, request: m.Request, respond: Callable[[m.Reply], None]) -> None:
         """Execute a request, and call `respond` once with the reply.
@@ -56,6 +57,7 @@ class RequestServer:
                 reply = await self._count_unlisted()
             elif isinstance(request, m.Probe):
                 storage = self._storage_node.open()
+                # A probe rewrites the seal of one Raft group. Any will do, so take the first.
                 reply = await storage.probe(self._groups.numbers.start, request.size)
             elif isinstance(request, m.Canvass):
                 reply = await self._watchdog.reach(request)
@@ -110,6 +112,7 @@ class RequestServer:
     async def _wait_for_turn_to_read(self) -> None:
         """Spread the waiting reads over several turns, because each read may block the node for 2 ms."""
         self._waiting_reads += 1
+        # Wait one turn, and one more for every `_READS_PER_TURN` reads in the queue. Each sleep lasts one turn.
         turns = self._waiting_reads // _READS_PER_TURN + 1
         for _ in range(turns):
             await self._loop.sleep(0)
@@ -195,8 +198,10 @@ class RequestServer:
         """Trim a partition, at most to its last stable offset. Return its new start once Raft has committed it."""
         known = self._host.partitions[request.partition]
         if request.offset > sequencer.released:
+            # During a recovery `released` may still grow, so the client should try again.
             problem = Problem.BAD_REQUEST if sequencer.is_ready else Problem.NOT_READY
             raise RefusalError(problem, f"the partition ends at offset {sequencer.released}")
+        # The recovery may still find the marker of the open transaction, so the stable offset is not final.
         if request.offset > sequencer.stable and not sequencer.knows_end:
             raise RefusalError(Problem.NOT_READY, sequencer.problem)
         offset = min(request.offset, sequencer.stable)
@@ -210,6 +215,7 @@ class RequestServer:
         """Report a partition's status, its epochs, and when each phase of its sequencer began."""
         known = self._host.partitions[partition]
         group = self._groups.of(partition)
+        # The election precedes the sequencer, so its start comes from Raft's note of why the last leader stopped.
         began_ns = {"electing": group.core.cause.at} | sequencer.began_ns
         snapshot = partition_snapshot(self._host, known, group, sequencer)
         return m.PartitionReport(snapshot, known.state.epochs, self._host.members, began_ns)

@@ -82,6 +82,7 @@ class Dlog:
     ) -> None:
         """`groups` are the Raft groups of the partitions. `shared` are the ports that Raft uses too."""
         transport, replies, disk = shared
+        # These groups store the epochs, which must survive a power cut even while syncs are off.
         disk.always_sync(groups)
         root = raft.groups[GroupId(0)]
         self._raft = raft
@@ -91,6 +92,8 @@ class Dlog:
         self._groups = PartitionGroups(raft, groups)
 
         self.node: int = raft.detector.node
+        # Request numbers begin above `incarnation`, so that a late reply to an earlier process matches no request. A
+        # request does not time out while a parcel is still crossing a slow link to or from its node.
         self.loop = Loop(
             self._send, ports.incarnation + 1, lambda node: raft.is_crossing(node, (Parcel, 0))
         )
@@ -130,6 +133,7 @@ class Dlog:
     def next_deadline(self) -> int:
         """When the next turn is due: to poll the catalog, or to continue a coroutine."""
         catalog = self._catalog
+        # The catalog needs a poll only if group 0 has applied entries since the last one.
         poll_at = FOREVER if catalog.applied == catalog.root.applier.index else catalog.poll_at
         return min(poll_at, self.loop.next_deadline) if self.loop.tasks else poll_at
 
@@ -262,6 +266,7 @@ class Dlog:
         """Pass a reply to its waiting coroutine, or serve a request. An overloaded node drops the request."""
         if isinstance(message, m.Reply):
             self.loop.receive(sender, number, message)
+        # Peers get twice the limit of clients, so that a flood of clients cannot shut out replication.
         elif len(self.loop) < 2 * TASKS_MAX:
             self.loop.spawn(self._server.serve(message, partial(self._send, sender, number)))
 

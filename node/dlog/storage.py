@@ -95,6 +95,7 @@ class Storage:
         self.live_bytes = 0
         self.written_records = 0
         self.copysets: Counter[Nodes] = Counter()
+        """How many live records this node stores for each copyset, the set of nodes to which a batch was sent."""
         self._disk = disk
         self._wake = wake
         self._reached = reached
@@ -107,22 +108,30 @@ class Storage:
         """Bytes by segment. They must move before it can be released."""
         self._dead_bytes = 0
         self._check_at = 0
+        """When `turn` next looks at the free space."""
         self._writing: dict[tuple[int, int, int], Future[None]] = {}
+        """The batches that are being written, by partition, epoch and offset."""
         self.awaited: dict[tuple[int, int, int], Head] = {}
         """The batches among them that a sequencer has sent."""
         self.written_bytes = 0
         self._states: dict[int, PartitionState | None] = {}
+        """The committed state of each partition; None if its log was removed."""
         self.seals = {number: group.term for number, group in recovered.groups.items()}
         self._sealing: dict[int, Future[None]] = {}
+        """By Raft group: a future that is set once its newest seal is durable."""
         self._completed: deque[AppendHandle] = deque()
+        """The writes that the log's thread has finished, and whose callbacks the next `turn` runs."""
         self.log.on_complete = self._on_complete
         found = recovered.groups.get(_BATCHES)
         self._index = found.last_index if found else 0
+        """The index of the last record that was appended to the log."""
         self._written_index = self._index
         self._synced_index = self._index
         """The log's records are written up to `_written_index`, and durable up to here."""
         self._flushed: Future[None] | None = None
+        """The running flush, which all callers of `sync` share."""
         self._probed: Future[None] | None = None
+        """The latest write of `probe`, which concurrent probes share."""
         for payload, head in pairwise(found.batches if found else ()):
             if not head.term:  # term 0 marks a head, which follows its payload
                 self._add(_Copy(unpack_head(self.log.read(_BATCHES, head).body), payload))
@@ -164,6 +173,7 @@ class Storage:
         if not written.done:
             self.awaited[head.partition, head.epoch, head.offset] = head
         await written
+        # With syncs on, everything that is written is already durable.
         if self._synced_index >= self._written_index:
             return Done()
         if request.term == head.epoch:
@@ -212,6 +222,7 @@ class Storage:
             return present
         if self.log.disk_full or head.size > free // 4:
             raise RefusalError(Problem.DISK_FULL)
+        # An empty queue accepts a batch of any size, so that a large one is not refused for ever.
         if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.space.share_bytes):
             raise RefusalError(Problem.BUSY)
         return self.write(batch)
@@ -281,6 +292,7 @@ class Storage:
 
         Concurrent probes share one write.
         """
+        # Refuse if a real batch of `size` bytes would not fit: it may take a quarter of the free space at most.
         if (
             self.log.disk_full
             or self._disk.space.disk_full
@@ -443,6 +455,9 @@ class Storage:
                 self._disk.working.problem = waits if self._disk.space.disk_full else ""
                 return
             self._release_dead_prefix()
+            # Moving live batches costs writes, so tolerate as many dead bytes as live ones. `share_bytes` shrinks
+            # with the free space, which lowers the allowance on a full disk. Only whole segments can be freed, so add
+            # one.
             allowed = (
                 min(self.live_bytes, 4 * self._disk.space.share_bytes) + self.log.segment_bytes
             )
@@ -466,6 +481,8 @@ class Storage:
         # Space that the log has already allocated is usable too, except for a quarter of its reserve.
         prepared = log.prepared_bytes - log.reserve_bytes // 4
         free = self._disk.space.free_bytes + prepared - log.queued_bytes
+        # Give up if the segment's live batches do not fit. A full log can use only its allocated space, so also give
+        # up if the first batch would take more than half of that.
         if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
             self._disk.working.problem = (
                 f"cannot free deleted records until it has moved {needed:,} bytes of live"
@@ -473,6 +490,7 @@ class Storage:
             )
             return []
         moved: list[Future[None]] = []
+        # Limit one call, so that it neither blocks the node for long nor takes much of the remaining space.
         room = min(READ_BYTES, free // 8)
         for copy in islice(self._on_disk, HEADS_MAX):
             if copy.live:

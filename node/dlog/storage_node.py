@@ -35,6 +35,7 @@ class StorageNode:
         self.states_changed = Signal()
         """Wakes the repair when the checkpoint of a partition may have advanced."""
         self.is_started = False
+        """Whether `start` was called. The storage may still be closed, if the disk is full."""
         self._host = host
         self._open_storage = open_storage
         self._disk = disk

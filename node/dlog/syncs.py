@@ -44,7 +44,9 @@ class Syncs:
         self._end = 0
         """The released offsets from `_start` to here may lack W durable copies."""
         self._wanted = 0
+        """The highest offset up to which `request` has asked for a sync."""
         self._is_over = False
+        """Whether the sequencer's term has ended."""
         self._changed = Signal()
 
     def note_buffered(self, head: Head) -> None:
@@ -101,6 +103,7 @@ class Syncs:
                 start = self._start
                 up = self._host.liveness.up()
                 silent = await self._sync(epoch, timeout)
+                # `_sync` has made more batches durable.
                 if self._start > start:
                     break
                 if attempt:  # at first, a copy may still be on its way

@@ -63,7 +63,9 @@ class Watchdog:
         self._since: dict[tuple[GroupRuntime, object], int] = {}
         """When each obstacle was first seen."""
         self._recheck_at = NEVER
+        """When `_recheck_preferred` runs next."""
         self._confirming: Future[None] | None = None
+        """The latest attempt to confirm that this node's copy of group 0 is current. Calls of `reach` share it."""
 
     def start(self) -> None:
         """Begin to watch."""
@@ -84,6 +86,7 @@ class Watchdog:
             loop.spawn(self._confirm(self._confirming))
         confirmed = self._confirming
         stored = await self._liveness.probe(request.wait_ns, request.size)
+        # Poll for the confirmation during the rest of the allowed time.
         while not confirmed.done and loop.now < began + request.wait_ns + loop.slack_ns:
             await loop.sleep(request.wait_ns // 16)
         lagging = (number for number, group in self._raft.groups.items() if _lags(group))
@@ -106,6 +109,7 @@ class Watchdog:
         timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
         retry_at = NEVER
         while True:
+            # Wake at the next multiple of the interval, or later while the node is idle.
             await loop.sleep(self._liveness.pause_ns(_CHECK_NS - loop.now % _CHECK_NS))
             stuck = self._stuck_groups()
             if not stuck:
@@ -121,6 +125,7 @@ class Watchdog:
 
     def _led_groups(self) -> list[GroupRuntime]:
         """Return the groups of partitions that this node leads."""
+        # The groups below `key_groups` belong to the key-value store.
         return [
             group
             for number, group in self._raft.groups.items()
@@ -162,6 +167,7 @@ class Watchdog:
 
         A group may recover during a probe. So after each probe, only those that are still stuck count.
         """
+        # A probe passes only on nodes that have room for the largest batch that is waiting.
         size = max((sequencer.waiting_bytes for sequencer in self._sequencers.values()), default=0)
         canvass = Canvass(0, wait_ns, size)
         own = await self.reach(canvass)
@@ -176,6 +182,7 @@ class Watchdog:
 
     def _hand_over_to_fittest(self, group: GroupRuntime, reaches: Mapping[int, Reach]) -> None:
         """Transfer a group to the fittest node, if that node is fitter than this one."""
+        # Among equally fit nodes, prefer the one that reaches the most storage nodes.
         ranks = [
             (self._fitness(group, node, reaches), len(reach.storing), node)
             for node, reach in reaches.items()
@@ -198,6 +205,7 @@ class Watchdog:
         storing = set(own.storing)
         if not (own.has_catalog and host.node in storing):
             return False
+        # The id of a partition that a new epoch would free, if any is found.
         renewed = None
         for known in self._partitions(group):
             if (sequencer := self._sequencers.get(known.partition.id)) is None:
@@ -238,6 +246,7 @@ class Watchdog:
     async def _canvass(self, canvass: Canvass, own: Reach) -> dict[int, Reach]:
         """Ask the working peers what they reach. Return their answers and this node's own, by node."""
         peers = set(own.storing) - {self._host.node}
+        # A peer's own probe may take all of `wait_ns`, so its answer needs a longer timeout.
         replies = await self._loop.ask_all(peers, canvass, 3 * canvass.wait_ns)
         return {**only(Reach, replies), self._host.node: own}
 

@@ -56,6 +56,7 @@ class Hardware:
         """Return a node's region; "" in a cluster without regions."""
         if not self.seats:
             return ""
+        # An explicit placement wins. Otherwise the nodes, numbered from 1, take the listed regions in a cycle.
         return self.placed.get(node) or self.seats[(node - 1) % len(self.seats)]
 
     def regions_of(self, nodes: Iterable[int]) -> dict[int, str]:

@@ -256,6 +256,7 @@ def _all_round_trips(
     trips = {}
     for one, other in product(names, repeat=2):
         ends = frozenset((one, other))
+        # In `given`, the empty set is the key of the time for all pairs.
         usual = 0 if one == other else given.get(frozenset(), known.get(ends))
         trip = given.get(ends, usual)
         if trip is None:
@@ -302,6 +303,7 @@ def _read_rate(word: str, example: str) -> int:
         )
     refuse_thousands(word)
     number, prefix, unit = found.groups()
+    # Read the number as if it counted bytes, and divide by 8 if its unit is bits.
     units_per_byte = 1 if unit in ("B", "B/s") else 8
     rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(units_per_byte)
     if not RATE_MIN <= rate <= RATE_MAX:

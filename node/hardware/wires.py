@@ -65,7 +65,7 @@ class Transfer[T]:
 
 
 class SharedWire[T]:
-    """Delivers the messages of each connection in order."""
+    """One direction of a NIC whose rate all connections share. It delivers each connection's messages in order."""
 
     def __init__(self) -> None:
         self._device = Device()
@@ -86,6 +86,7 @@ class SharedWire[T]:
         self._gaps: deque[tuple[int, int]] = deque(maxlen=_GAPS_MAX)
         """The beginning and the end of each recent period in which the NIC was idle."""
         self._order = count()
+        """Numbers the entries of both heaps, so that ties keep the order of their insertion."""
 
     @property
     def next_ns(self) -> int:
@@ -160,6 +161,7 @@ class SharedWire[T]:
         """Remove and return the waiting messages for which `is_unwanted` is true. Those in flight stay."""
         self._advance(now)
         removed: list[Transfer[T]] = []
+        # Rebuild the heap, which has one mark for each connection with waiting messages.
         old_marks = self._marks
         self._marks = []
         for mark in old_marks:
@@ -270,6 +272,7 @@ class SharedWire[T]:
             begin, end = self._gaps.pop()
             taken_ns = min(needed_ns - found_ns, end - max(begin, since_ns))
             found_ns += taken_ns
+            # The message uses the end of the idle period. Put the unused beginning back.
             if begin < end - taken_ns:
                 self._gaps.append((begin, end - taken_ns))
         passed = found_ns * self._rate // SECOND

@@ -46,6 +46,7 @@ def check(state: PolicyState, now: int) -> None:
     if tenure.checks_in_the_way >= checks_needed:
         tenure.checks_in_the_way = 0
         tenure.silences += 1
+        # `is_silent` compares with this index to see whether an entry commits during the silence.
         state.commit_at_silence = core.commit
         core.fall_silent(now + _SILENT_TIMEOUTS * core.timeouts.high)
 

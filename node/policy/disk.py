@@ -67,6 +67,8 @@ def next_leader_of_stalled(state: PolicyState, now: int) -> NodeId | None:
     """Return a successor if our disk has stalled and a quorum of the other disks has not; else None."""
     core = state.core
     tenure = state.tenure
+    # A quorum of followers has been ahead of our disk for an election timeout, plus the time for which the
+    # settings make any write wait for the disk (`queue_ns`).
     is_behind = now - tenure.level_at >= core.timeouts.high + core.queue_ns
     if is_behind and tenure.leadership.stalled_at(now - core.timeouts.high):
         return successor.best(state, heard_voters(core, now))

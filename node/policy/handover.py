@@ -67,6 +67,7 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
         peer = state.tenure.peers.get(next_leader)
         has_timed_out = failed is rule.reason and rule.resigns == "after a timeout"
         if peer is None or peer.failed_transfers or has_timed_out:
+            # A stall is noticed only after an election timeout, so it has already lasted that long.
             stalled_ns = core.timeouts.high if rule.reason is Reason.DISK else 0
             core.resign(rule.reason, now, stalled_ns)
         else:
@@ -92,6 +93,7 @@ def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> Trans
         state.tenure.is_requested = True
     peer = state.tenure.peers.get(target) if target in core.membership.voters else None
     running = core.leadership.transfer
+    # A repeated request for the running transfer is not refused, even if its target has fallen behind since.
     is_running = running is not None and running.target == target
     if peer is not None and not peer.readiness.lag.is_caught_up and not is_running:
         core.wake(now)  # a quiescent leader would not measure the lag again
@@ -152,6 +154,7 @@ def _end_failed(state: PolicyState, now: int) -> Reason | None:
         return None
     core.cancel_transfer()
     peer.failed_transfers += 1
+    # After a failed transfer for a membership change, wait four election timeouts per failure of this target.
     if transfer.reason is Reason.CHANGE:  # no other leader has tried the change, so retry soon
         state.backoff.forgive(Reason.CHANGE, now + 4 * peer.failed_transfers * core.timeouts.high)
     elif transfer.reason is Reason.PREFERENCE and has_declined:  # the attempt has cost no election

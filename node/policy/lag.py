@@ -24,6 +24,7 @@ def report(state: PolicyState, commit: Index, now: int) -> None:
     keeps_up = state.storing.keeps_up and state.applying.keeps_up
     is_busy = state.storing.is_busy or state.applying.is_busy
     lag_ns = 0 if has_everything and keeps_up and not is_busy else _measure_own(state, commit, now)
+    # The leader is likely to offer us the group if we have declined before, or are a chosen leader node.
     if state.has_declined or core.config.node in state.config.leader_nodes:
         # Report the worst lag of all our groups. Otherwise the leader would see no lag in this group,
         # pause its writes for a transfer, be declined, and do all that again.
@@ -94,6 +95,7 @@ def measure(state: PolicyState, now: int) -> None:
         cause: LagCause = "network"
         if progress.match < core.commit:
             # A new leader knows no match index yet, so what it has not had to send counts as stored.
+            # That is everything before `next`, less the bytes that are sent and not acknowledged.
             stored_bytes = log.bytes_up_to(progress.next - 1) - progress.inflight_bytes
             cause = _cause(progress, log.bytes_up_to(progress.received) - stored_bytes)
         store_ns = readiness.storing.estimate(stored_bytes, committed_bytes, now, limit_ns)

@@ -24,6 +24,8 @@ class Policy(PolicyState):
         If this node declines a `TimeoutNow`, it drops that message and handles the last heartbeat again.
         Both are safe, because the network may also lose and repeat messages.
         """
+        # The policy looks at three messages first: the leader's heartbeat, whose reply must carry our lag; the
+        # leader's request to take over; and the vote request of a node that is taking over by a transfer.
         if type(message) is Heartbeat and message.term >= self.core.term:
             self.last_beat = message
             lag.report(self, message.commit, now)

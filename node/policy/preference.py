@@ -39,6 +39,8 @@ def next_leader(state: PolicyState, now: int) -> NodeId | None:
     if not may_move or state.is_preferred_unfit:
         return None
     preferred = state.preferred_nodes
+    # Stay if no node is preferred, if we are preferred ourselves, or if the group only looks idle: `is_busy` means
+    # that the distributed log has batches in flight, which Raft does not see.
     if not preferred or core.config.node in preferred or (core.quiescent and core.is_busy):
         return None
     peers = state.tenure.peers
@@ -61,6 +63,7 @@ def _moves_under_load(state: PolicyState) -> bool:
     config = state.config
     if not config.leader_nodes or config.keeps_leader or state.core.membership.outgoing:
         return False
+    # True if the preferred node comes from `--preferred-leader`, and not from a separate list of leader nodes.
     is_default = config.is_chosen and state.preferred_nodes == (config.preferred,)
     if is_default and state.tenure.is_requested:
         # A leader that the user has requested gives way to `--preferred-leader` only when the group is idle.
@@ -104,6 +107,7 @@ def forgive(state: PolicyState, now: int) -> None:
     core = state.core
     cause = core.cause  # why the previous leader stopped leading
     backoff = state.backoff
+    # Nothing is to be forgiven unless a leader has stopped leading since the latest attempt.
     if not backoff.attempts or cause.at <= backoff.tried_at:
         return
     has_vanished = cause.reason is Reason.SILENCE and cause.leader not in heard_peers(core, now)

@@ -110,6 +110,8 @@ class StageMeter(msgspec.Struct):
         self._check_marks(goal, now, limit_ns)
 
         since_progress_ns = now - self.moved_at
+        # Divide the remaining work by the recent rate, and subtract the time that has already been spent on it.
+        # Before the first progress, assume a default rate.
         if self.recent_bytes:
             needed_ns = (goal - done) * self.recent_ns // self.recent_bytes - since_progress_ns
         else:
@@ -172,6 +174,8 @@ class OwnLags:
         if lag_ns > limit_ns:
             can_vote = cause == "apply"  # applying slowly delays no commit
             lag = Lag(lag_ns, cause, can_vote=can_vote, can_lead=False, is_caught_up=False)
+            # The entry expires unless it is renewed. Twice the limit outlasts an election, when no heartbeat renews
+            # it.
             self.found[source] = (lag, now + 2 * limit_ns)
         else:
             self.found.pop(source, None)
@@ -227,5 +231,6 @@ class Readiness(msgspec.Struct):
         if is_level and can_lead:
             self.lag = NO_LAG
         else:
+            # Blame applying only if it is the slower stage, and storing is within the limit.
             cause = "apply" if can_vote and self.apply_ns > store_ns else cause
             self.lag = Lag(lag_ns, cause, can_vote, can_lead, is_caught_up)

@@ -49,6 +49,7 @@ class Peer:
     match_before: Index = NO_INDEX
     received_before: Index = NO_INDEX
     slow_until: Index = NO_INDEX
+    """Its disk counts as slow until it has stored an entry beyond this index."""
 
     @property
     def is_stuck(self) -> bool:
@@ -103,7 +104,9 @@ class Tenure:
     only_full_at: int = FOREVER
     """Since when our disk is full while a quorum of the others has space."""
     checks_in_the_way: int = 0
+    """The quorum checks in a row at which this leader may have kept the others from committing (`abdication`)."""
     silences: int = 0
+    """How often in a row it has fallen silent for that reason."""
     has_waiting_change: bool = False
     """Whether a change of the voters has lacked its quorum since the last heartbeat."""
     readiness: Readiness = field(default_factory=Readiness)
@@ -165,7 +168,10 @@ class PolicyState:
     """The core of a group, and what its policy knows besides."""
 
     def __init__(self, core: Core, config: PolicyConfig | None = None) -> None:
-        """Begin with a node that has applied everything. The caller sets the fields of the first block."""
+        """Begin with a node that has applied everything.
+
+        The caller sets `applied` and `own_lags` afterwards, and clears `is_preferred_unfit`.
+        """
         self.core = core
         self.config = config or PolicyConfig()
         self.applied = Index(FOREVER)
@@ -176,19 +182,24 @@ class PolicyState:
         """Whether the preferred node has given the group to us because it could not serve. The caller clears this."""
 
         self.last_beat: Heartbeat | None = None
+        """The latest heartbeat from a leader."""
         self.storing = StageMeter(keeps_up=False)
         self.applying = StageMeter(keeps_up=False)
+        """`storing` and `applying` estimate how long this node needs to store and to apply the committed entries."""
         self.has_declined = False
         """Whether we have declined a transfer, and still have the lag that was the reason."""
         self.backoff = Backoff()
+        """Delays the next optional handover after an attempt."""
         self.wanted_may_run = False
         """Whether a quorum of the wanted voters may still run. Only then does a leader pass a waiting change on."""
         self.commit_at_silence = NO_INDEX
+        """The commit index when this leader last fell silent to let the others elect one (`abdication`)."""
         self.was_silence_needless = False
-        """Whether an entry has ever committed while we stood aside."""
+        """Whether an entry has ever committed during such a silence, which shows that the quorum was only slow."""
         self.shared_stalls = 0
         """How often our disk stalled as leader while the others' disks stalled too; we stay leader."""
         self.stall_counted = NO_INDEX
+        """The log index of the last stall in `shared_stalls`, so that each stall counts once."""
         self._tenure: Tenure | None = None
 
     @property

@@ -51,6 +51,7 @@ def of_removed(state: PolicyState, now: int) -> NodeId | None:
     core = state.core
     if core.membership.may_vote(core.config.node) or not core.is_settled:
         return None
+    # This leader must leave in any case, so if it hears no voter, it considers all of them.
     return best(state, heard_voters(core, now) or core.membership.voters)
 
 
@@ -62,6 +63,7 @@ def of_replaying(state: PolicyState, _now: int) -> NodeId | None:
     """
     core = state.core
     own_lag = state.tenure.readiness.lag
+    # A node can vote if it stores fast enough. If it still cannot lead, applying is what lags.
     lags_in_applying = own_lag.can_vote and not own_lag.can_lead
     if not lags_in_applying or core.log.term_at(state.applied) == core.term:
         return None
