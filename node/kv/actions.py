@@ -149,6 +149,7 @@ def _of_request(request: model.Write) -> Action:
 
 def _of_compare(compare: model.Compare) -> Action:
     """Describe a condition of a transaction, such as "version of KEY = 3"."""
+    # The doubled braces leave "{2}" in the template, which `Action.text` fills with the third operand.
     template = f"{compare.field} of {_range_template(compare.end)} {compare.relation} {{2}}"
     operand = compare.operand if isinstance(compare.operand, bytes) else b"%d" % compare.operand
     operands = (compare.key, compare.end, operand)

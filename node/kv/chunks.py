@@ -50,6 +50,7 @@ class SnapshotTotals(msgspec.Struct, frozen=True):
         """Decode the first chunk. Raises ValueError if it is malformed."""
         if len(chunk) == _TOTALS.size:
             return cls(*_TOTALS.unpack(chunk))
+        # Any other size means a snapshot in format 1 to 3, whose first chunk begins with a longer header.
         if len(chunk) < _OLD_HEAD.size:
             raise ValueError("a malformed snapshot: its first chunk is truncated")
         revision, _, keys, _ = _OLD_HEAD.unpack_from(chunk)
@@ -61,12 +62,16 @@ class Frozen:
 
     def __init__(self, totals: SnapshotTotals, rows: Generator[Row[Any]]) -> None:
         self._source = rows
+        """The engine's generator, kept so that `close` can end it."""
         self._first: bytes | None = _TOTALS.pack(totals.revision, totals.keys)
+        """The chunk with the totals; None once it has been returned."""
         # The generator takes the engine's snapshot only when it starts. So read one row now, before further writes.
         first_row = list(islice(rows, 1))
         self._rows = chain(first_row, rows)
         self._count = 0
+        """How many rows have been returned."""
         self._is_read = False
+        """Whether the last chunk has been returned."""
 
     def next_chunk(self, bytes_target: int) -> bytes | None:
         """Return the next chunk: first the totals, then rows, then the number of rows, and after that None.
@@ -107,6 +112,7 @@ def read_rows(chunks: Iterator[bytes]) -> Iterator[list[Row[Record]]]:
     is_complete = False
     try:
         if len(first) != _TOTALS.size:
+            # Only a snapshot in format 1 to 3 has a first chunk of another size.
             yield from _old_rows(first, chunks)
             return
         for chunk in chunks:
@@ -131,6 +137,7 @@ def _old_rows(first: bytes, chunks: Iterator[bytes]) -> Iterator[list[Row[Record
     table = bytearray(first[_OLD_HEAD.size :])
     while len(table) < table_bytes and (chunk := next(chunks, b"")):
         table += chunk
+    # A row is (key, record, time). These formats store no time for a row, so it is 0.
     yield [(numbered(SESSIONS, saved.id), saved, 0) for saved in _old_sessions(bytes(table))]
     count = 0
     item_bytes = 0
@@ -141,7 +148,7 @@ def _old_rows(first: bytes, chunks: Iterator[bytes]) -> Iterator[list[Row[Record
         yield [(ITEMS + item.key, item, 0) for item in items]
     if count != keys or len(table) != table_bytes:
         raise ValueError(f"{count} keys, but the snapshot should have {keys}")
-    oldest = revision + 1 if revision else 0  # these formats have no history
+    oldest = revision + 1 if revision else 0  # without a history, only later events exist
     head = Head(
         time_ms=time_ms,
         revision=revision,

@@ -194,6 +194,7 @@ def cas(key: bytes, expect: bytes | None, value: bytes) -> Operation:
     check_bytes(key, expected, value)
     _refuse_sizes(key, value)
     _refuse_sizes(key, expected)
+    # The flag 1 means "expect absent", which differs from expecting an empty value.
     flags = 1 if expect is None else 0
     size = ENTRY_HEADER_BYTES + len(key) + len(expected) + len(value)
     if size > ENTRY_BYTES_MAX:
@@ -216,6 +217,7 @@ def batch(operations: Sequence[Operation]) -> Operation:
         if operation.opcode == Opcode.BATCH:
             raise EncodeError("a batch cannot contain another batch")
         pieces.append(_LENGTH.pack(operation.size))
+        # A nested operation has no session, sequence number or `acked_below` of its own.
         pieces.append(entry_header(operation, 0, 0, 0))
         pieces.extend(operation.body)
         keys.extend(operation.keys)
@@ -223,6 +225,7 @@ def batch(operations: Sequence[Operation]) -> Operation:
     if len(body) > VALUE_BYTES_MAX:
         raise EncodeError(f"the batch has {len(body)} bytes; the limit is {VALUE_BYTES_MAX}")
     size = ENTRY_HEADER_BYTES + len(body)
+    # The zeros are the flags, the key's length and the expected value's length, which a batch does not use.
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
 
@@ -241,6 +244,7 @@ def request(write: model.Write, *, scope: Scope = Scope.NATIVE) -> Operation:
         # The two scopes differ only for range deletes, and release 0.2 reads only PLAIN.
         scope = Scope.PLAIN
     size = ENTRY_HEADER_BYTES + len(packed)
+    # The flags carry the scope. The keys are inside `packed`, so both lengths are 0 and no keys are listed.
     return Operation(Opcode.REQUEST, int(scope), 0, 0, (packed,), (), size)
 
 
@@ -346,6 +350,7 @@ def unpack_membership(packed: bytes) -> Membership:
             learners, offset = _unpack_nodes(packed, offset)
     except struct.error as error:
         raise ValueError(f"a malformed membership: {error}") from None
+    # Refuse trailing bytes, a group without voters, and an empty fourth part, which `pack_membership` never writes.
     if offset != len(packed) or not voters or (has_learners and not learners):
         raise ValueError("a malformed membership")
     return Membership(voters, outgoing, incoming, learners)
@@ -385,6 +390,7 @@ def encode_single(operation: Operation, nonce: int, clock: int) -> bytes | None:
     """
     if operation.opcode not in (Opcode.PUT, Opcode.DELETE):
         return None
+    # Map the nonce into the range of ids that is reserved for such writes, so that it never names a session.
     write_id = SINGLE_ID_MIN + nonce % (_SINGLE_ID_END - SINGLE_ID_MIN)
     header = entry_header(operation, write_id, seq=clock, acked_below=0)
     return b"".join([header, *operation.body])
@@ -459,6 +465,7 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
     if key_start > end:
         return None
     opcode, flags, key_len, expect_len, session, seq, acked_below = unpack_header(body, start)
+    # With all three 0, the entry belongs to no session: a no-op, an open_session or a membership.
     if not (session or seq or acked_below):
         return _decode_unstamped(body, start, end)
     if not acked_below:  # only a single write may lack it
@@ -501,6 +508,8 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
 def _decode_single(body: Buffer, start: int, end: int) -> Command | None:
     """Decode a single write (`encode_single`); None if it is malformed."""
     opcode, _, _, _, write_id, clock, _ = unpack_header(body, start)
+    # The id must be in the range for single writes, and the clock must be set. Only a put or a delete is allowed:
+    # `_decode_fields` refuses every other opcode except CAS.
     if not SINGLE_ID_MIN <= write_id < _SINGLE_ID_END or not clock or opcode == _OP_CAS:
         return None
     fields = _decode_fields(body, start, end)
@@ -520,6 +529,7 @@ def _decode_unstamped(body: Buffer, start: int, end: int) -> Command | None:
         if key_len or expect_len or end - value_at != SESSION_NONCE.size:
             return None
         return (opcode, 0, 0, 0, b"", None, bytes(body[value_at:end]), ())
+    # Only a no-op or an open_session without a nonce can still be valid. Both consist of just the header.
     if opcode not in (Opcode.NOOP, _OP_OPEN_SESSION) or key_len or end != value_at:
         return None
     if not (flags or expect_len):
@@ -611,6 +621,7 @@ def _decode_nested(body: Buffer, start: int, end: int) -> tuple[Command, ...] | 
             return None
         opcode, _, _, _, session, seq, acked_below = unpack_header(body, entry_start)
         fields = _decode_fields(body, entry_start, entry_end)
+        # A nested operation must not have session fields of its own.
         if fields is None or session or seq or acked_below:
             return None
         nested.append((opcode, 0, 0, 0, *fields, ()))

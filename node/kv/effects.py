@@ -59,6 +59,7 @@ def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect
         return _BY_CODE[outcome.code]
     opcode, _, _, _, _, _, value, _ = command
     if opcode == Opcode.BATCH:
+        # An atomic batch that succeeded without a new revision has only deleted keys that did not exist.
         return Effect.NO_WRITE
     if opcode != Opcode.REQUEST:
         return Effect.APPLIED
@@ -79,9 +80,11 @@ class Effects:
 
     def __init__(self) -> None:
         self.known = range(0)
+        """The log indexes for which `of` can tell the effect."""
         self._indexes = array("Q")
-        """Of the entries without an effect, ascending."""
+        """The log indexes of the entries whose effect is not APPLIED, ascending."""
         self._codes = array("B")
+        """The effect of each of these entries, as a position in `_EFFECTS`."""
 
     def note(self, index: int, effect: Effect) -> None:
         """Remember the effect of the newest entry. `APPLIED` is not stored, because it is the default in `known`."""
@@ -101,6 +104,7 @@ class Effects:
         """
         start = self.known.start if self.known.stop == first else first
         if len(self._indexes) > ENTRIES_MAX:
+            # Keep only the newest ENTRIES_MAX / 2, so that this deletion is rare.
             del self._indexes[: -ENTRIES_MAX // 2]
             del self._codes[: -ENTRIES_MAX // 2]
             start = max(start, self._indexes[0])

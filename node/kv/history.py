@@ -35,6 +35,7 @@ _revision_of_event: Final = attrgetter("item.mod_revision")
 def event_bytes(event: KeyEvent) -> int:
     """Return how many bytes an event counts towards the limit of the history."""
     previous_bytes = len(event.previous.value) if event.previous else 0
+    # The key counts twice: once for the new item, and once for the previous one.
     return EVENT_BYTES + 2 * len(event.item.key) + len(event.item.value) + previous_bytes
 
 
@@ -50,6 +51,7 @@ class History:
         self._pages = deque(pages)
         self.size = sum(page.size for page in self._pages)
         self._lingering: deque[Page] = deque()
+        """Compacted pages that stay in memory for running watches, oldest first."""
         self._lingering_bytes = 0
         self._noticed_compaction_ms: int | None = None
         """`compacted_ms` at the last `tick`; None before the first."""
@@ -87,6 +89,7 @@ class History:
 
     def lose(self, revision: int) -> None:
         """Note that events up to a revision are gone."""
+        # A watch must not skip the lost events, so the lingering pages before them are useless.
         self._drop_lingering(0)
         self._begin_after(revision)
 
@@ -103,10 +106,12 @@ class History:
         """
         removed: list[int] = []
         pages = self._pages
+        # Stop removing compacted pages once the history has shrunk to this size.
         size_min = self.size - DROPPED_BYTES_MAX
         is_grace_over = now_ms >= self.compacted_ms + GRACE_MS
         # Pages before this revision are compacted and may go. During the grace period, all kept pages are needed.
         needed_from = self.oldest if is_grace_over else self.kept_from
+        # Only `tick` expires lingering pages, so keep none unless it has been called.
         may_linger = self._noticed_compaction_ms is not None
         while self.size > self.bytes_max or (
             pages and self.size > size_min and pages[0].revision < needed_from
@@ -135,6 +140,7 @@ class History:
             pages = self._lingering + pages
         if not pages or revision > pages[-1].revision:
             return
+        # This many pages, at the newest end, have events from `revision` on.
         count = len(pages) - bisect_left(pages, revision, key=_revision_of_page)
         # Most readers want recent events, so take the pages from the newest end of the deque.
         # `first` is the oldest of these pages, and `later` has the others, newest first.

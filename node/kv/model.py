@@ -163,6 +163,7 @@ class Compare(Value, frozen=True):
         relation = _RELATIONS[self.relation]
         operand_type = type(self.operand)
         if item is None:
+            # A missing key counts as 0 in a comparison of numbers, and fails every comparison of bytes.
             return operand_type is int and bool(relation(0, self.operand))
         # Convert the field, because a large value may be a memoryview, which supports neither < nor >.
         actual = operand_type(getattr(item, self.field))
@@ -420,6 +421,7 @@ def arranged(request: Select, items: Iterable[Item]) -> tuple[list[Item], bool]:
     rest = iter(items)
     first = islice(rest, min(request.limit, _ISLICE_MAX)) if request.limit > 0 else rest
     found = list(map(without_value, first) if request.keys_only else first)
+    # `found` has consumed the start of `rest`. If an item remains, the limit has left it out.
     return found, next(rest, None) is not None
 
 
@@ -482,6 +484,7 @@ def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes
     transaction may delete what an earlier nested transaction has put.
     """
     puts = [step.key for step in steps if isinstance(step, Put)]
+    # Each delete becomes a range (start, end). Without an `end`, the range has only the key itself.
     direct_deletes = [
         (step.key, step.end or step.key + b"\0") for step in steps if isinstance(step, Delete)
     ]

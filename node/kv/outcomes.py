@@ -47,6 +47,7 @@ class Outcomes(Sequence[Outcome]):
 
     def __init__(self, outcomes: Iterable[Outcome] = ()) -> None:
         self._parts: list[Outcome | OkRun] = []
+        """The outcomes in order. Each part is a run, or one outcome that is not OK or has a detail."""
         self._starts: list[int] = []
         """The position of the first outcome of each part."""
         self._length = 0
@@ -79,6 +80,7 @@ class Outcomes(Sequence[Outcome]):
     def add_run(self, revision: int, count: int) -> None:
         """Append `count` > 0 outcomes that are OK and have consecutive revisions."""
         last = self._parts[-1] if self._parts else None
+        # If the revisions continue those of the last run, extend that run.
         if type(last) is OkRun and last.revision + last.count == revision:
             run = OkRun(last.revision, last.count + count)
             self._parts[-1] = run
@@ -105,6 +107,7 @@ class Outcomes(Sequence[Outcome]):
         """Return the outcomes from `start` up to but excluding `stop`. If that is all of them, return `self`."""
         if stop - start == self._length:
             return self
+        # If all outcomes are one run, any part of them is a shorter run.
         if (run := self.run) and start < stop:
             return Outcomes.of_run(run.revision + start, stop - start)
         return self._cut(start, stop)
@@ -112,6 +115,7 @@ class Outcomes(Sequence[Outcome]):
     def _cut(self, start: int, stop: int) -> Outcomes:
         """Copy the outcomes from `start` up to but excluding `stop`. Runs are shortened as needed, and stay runs."""
         cut = Outcomes()
+        # Find the part that contains `start`: the last one that begins at or before it.
         place = bisect_right(self._starts, start) - 1
         while start < stop:
             part = self._parts[place]
@@ -146,6 +150,7 @@ class Outcomes(Sequence[Outcome]):
         position = place + self._length if place < 0 else place
         if not 0 <= position < self._length:
             raise IndexError(f"outcome {place} is out of range; there are {self._length} outcomes")
+        # Find the part that contains `position`: the last one that begins at or before it.
         found = bisect_right(self._starts, position) - 1
         part = self._parts[found]
         if type(part) is OkRun:

@@ -35,12 +35,15 @@ _COUNTED_NS: Final = 1_500_000_000
 
 
 class Watchers:
-    """Counts watchers, for the status. An idle one asks once a second."""
+    """Counts the clients' open watches, for the node's status. Even an idle client asks for events once a second."""
 
     def __init__(self) -> None:
         self._recent: dict[int, int] = {}
+        """The number of watchers that each client has reported in the current period, by the client's random id."""
         self._earlier: dict[int, int] = {}
+        """The same for the period before."""
         self._forget_at = 0
+        """When the current period ends (ns)."""
 
     def note(self, query: ReadEvents) -> None:
         """Note the watchers of a client."""
@@ -119,6 +122,7 @@ def _page(state: State, query: ReadPage) -> StoreResult:
     if isinstance(query, ReadUserPage):
         rows = without_reserved(rows, query.key, query.end)
     found, next_key = read_page(rows, SCANNED_MAX)
+    # The result counts all keys of the page, but returns only as many as the client wants.
     items = found[: max(0, query.wanted)]
     if query.keys_only:
         items = list(map(without_value, items))
@@ -135,11 +139,13 @@ def _events(state: State, query: ReadEvents) -> StoreResult:
     revision = query.revision
     skip = query.skip
     size = 0
+    # That revision has not happened yet, so the cursor stays where it is.
     if revision > state.revision:
         return StoreResult(state.revision, next_event=(revision, skip))
     events: list[KeyEvent] = []
     bound = upper_bound(query.key, query.end)
     for count, event in enumerate(state.history.since(revision, skip)):
+        # Keep the cursor (`revision`, `skip`) at this event, in case the page ends before it.
         if event.item.mod_revision != revision:
             revision = event.item.mod_revision
             skip = 0

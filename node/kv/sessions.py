@@ -79,6 +79,7 @@ class Session:
 
     def __init__(self) -> None:
         self.floor = 1
+        """The lowest sequence number that is still answered. The outcomes below it are dropped."""
         self.used = 0
         """Orders the sessions by their last use."""
         self.newest = 0
@@ -88,8 +89,9 @@ class Session:
         self.details = 0
         """Size of their details in bytes."""
         self._singles: dict[int, Outcome] = {}
+        """The outcomes that are not part of a run, by sequence number."""
         self._runs: list[_Run] = []
-        """In order. They do not overlap each other or `_singles`."""
+        """Stretches of consecutive OK outcomes, in order. They do not overlap each other or `_singles`."""
 
     @property
     def size(self) -> int:
@@ -206,6 +208,7 @@ class SessionBounds:
     ) -> None:
         assert sessions > 0
         assert replies_per_session > 0
+        # One full session must fit into the whole table, or it could evict itself.
         assert REPLY_BYTES * replies_per_session + details_per_session <= replies_bytes
         self.sessions = sessions
         self.replies_per_session = replies_per_session
@@ -222,9 +225,12 @@ class SessionTable:
         self._bounds = SessionBounds() if bounds is None else bounds
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._single_clocks: dict[int, int] = {}
-        """By the id of each single write. It is stored as a session, but counts towards no other limit."""
+        """The client's clock of each single write, by the write's id.
+
+        Such a write is also stored in `_sessions`, but does not count towards the limits for sessions.
+        """
         self._saved: set[int] = set()
-        """The sessions that have a record."""
+        """The ids of the sessions that have a record in the storage engine."""
         self._changed: set[int] = set()
         """The sessions whose record must be written or removed."""
         self.size = 0
@@ -264,6 +270,7 @@ class SessionTable:
                 return None
             self.close(earliest_id)
         session = Session()
+        # The clock serves as the write's sequence number. As the floor, it is also saved with the session.
         session.floor = clock
         self._sessions[write_id] = session
         clocks[write_id] = clock
@@ -277,6 +284,7 @@ class SessionTable:
         if not single_write_clock:  # `size` does not count single writes
             self.size -= session.size
         assert not self.size or len(self), "`size` is the sum over all sessions"
+        # A stored record must be deleted. A session that was never stored needs no write at all.
         if session_id in self._saved:
             self._changed.add(session_id)
         else:
@@ -305,6 +313,7 @@ class SessionTable:
             last_dropped = session.numbers()[session.kept // 8]
             self.acknowledge(session, last_dropped + 1)
         if session.details > bounds.details_per_session:
+            # Take the details out of the table's size, and add what is left of them afterwards.
             self.size -= session.details
             session.forget_details(bounds.details_per_session * 7 // 8)
             self.size += session.details

@@ -100,18 +100,21 @@ class State:
         self.item_bytes = head.item_bytes
         self.alarms = list(head.alarms)
         self.access: Access = engine.get(ACCESS) or Access()
+        """etcd's users and roles."""
         self.history = History(whole_table(engine, PAGES), head)
         self.leases: dict[int, Lease] = {lease.id: lease for lease in whole_table(engine, LEASES)}
         self.pending: dict[bytes, Any] = {}
+        """The changes of the present batch that the engine does not have yet, by name. None deletes a record."""
         self.is_partial = False
         """Whether a batch has begun and is not completely in the engine."""
         self.work = 0
-        """Since the last pause: see STEP_WORK."""
+        """The work done since the last pause, counted in keys and KiB (see STEP_WORK)."""
         self._events: list[KeyEvent] = []
+        """The changes of keys in the present batch, which `end_batch` adds to the history."""
         self._event_bytes = 0
-        """If this is above the limit of the history, the events are not kept: they might fill the memory."""
+        """The size of this batch's events. Above the history's limit, they are not kept: they might fill the memory."""
         self._deadlines: list[tuple[int, int]] = []
-        """A heap of deadline and lease. It also has deadlines that were renewed or revoked."""
+        """A heap of (deadline in ms, lease id). It also has outdated pairs of leases that were renewed or revoked."""
         self._sort_deadlines()
 
     def head(self) -> Head:
@@ -194,6 +197,7 @@ class State:
     def scan(self, key: bytes, end: bytes, revision: int = 0) -> Iterator[tuple[bytes, Item]]:
         """Return the items of a range as they were at a revision (0: now). Raises `RefusedError`."""
         rows = self.rows(key, end, revision)
+        # A row has None as its item only if a past revision or a pending change hides the stored item.
         may_have_empty_rows = revision > 0 or self.pending
         return filter(itemgetter(1), rows) if may_have_empty_rows else rows
 
@@ -221,6 +225,7 @@ class State:
         while key < bound:
             past, stop = self._changed_since(revision, key, bound)
             rows = self._rows(ITEMS + key, ITEMS + stop)
+            # Blank out the present items of the changed keys, and merge their old items in.
             hidden = ((name, None if name in past else item) for name, item in rows)
             yield from heapq.merge(hidden, past.items(), key=itemgetter(0))
             key = stop
@@ -234,6 +239,7 @@ class State:
         the answer is complete. It is lower than `bound` if too many keys have changed.
         """
         past: dict[bytes, Item | None] = {}
+        # `key + b"\0"` is the very next key, so such a range has only `key`.
         is_one_key = bound == key + b"\0"
         for event in chain(self.history.since(revision + 1), self._events):
             if key <= event.item.key < bound and event.item.mod_revision > revision:
@@ -241,7 +247,8 @@ class State:
                 past.setdefault(event.item.key, event.previous)
                 if is_one_key:
                     break
-                if len(past) > 2 * UNDONE_KEYS:  # keep the first keys, and end the range after them
+                if len(past) > 2 * UNDONE_KEYS:  # too many for the memory, so shorten the range
+                    # The first UNDONE_KEYS keys stay, and the key after them becomes the new exclusive bound.
                     *first, bound = sorted(past)[: UNDONE_KEYS + 1]
                     past = {changed: past[changed] for changed in first}
         return {ITEMS + changed: past[changed] for changed in sorted(past)}, bound
@@ -289,6 +296,7 @@ class State:
                 item = Item(key, value, old.create_revision, revision, old.version + 1, lease)
                 old_bytes += len(old.value)
                 if old.lease:
+                    # Delete the record that attaches the key to its old lease.
                     pending[numbered(ATTACHED, old.lease) + key] = None
             if lease:
                 pending[numbered(ATTACHED, lease) + key] = _ATTACHED
@@ -300,6 +308,7 @@ class State:
         new_bytes = sum(map(len, values))
         self.revision = revisions[-1]
         self.item_bytes += new_bytes - old_bytes
+        # This is the sum of `history.event_bytes` over all these puts, in which each key counts twice.
         self._event_bytes += EVENT_BYTES * count + 2 * key_bytes + new_bytes + old_bytes
 
     def remove(self, key: bytes, revision: int) -> None:
@@ -314,6 +323,7 @@ class State:
         self.revision = revision
         self.keys -= 1
         self.item_bytes -= len(key) + len(old.value)
+        # As in `history.event_bytes`, the key counts twice: for the tombstone and for the old item.
         self._event_bytes += EVENT_BYTES + 2 * len(key) + len(old.value)
         if self._event_bytes <= self.history.bytes_max:
             tombstone = Item(key, b"", create_revision=0, mod_revision=revision, version=0)
@@ -325,6 +335,7 @@ class State:
         key_bytes = 0
         value_bytes = 0
         has_leases = False
+        # Read the rows in small portions, and pause between them when enough work is done. A short portion is the last.
         while True:
             rows_read = 0
             value_bytes_before = value_bytes
@@ -345,6 +356,7 @@ class State:
         """Delete the keys that `find_removal` has found, all at `revision`. None of them may have changed since."""
         names = removal.names
         item_bytes = removal.key_bytes + removal.value_bytes
+        # As in `history.event_bytes`, each key counts twice. `item_bytes` includes the keys once already.
         event_bytes = EVENT_BYTES * len(names) + removal.key_bytes + item_bytes
         # Delete the keys one by one if their old items are needed: to detach leases, or for the history's events.
         if removal.has_leases or self._event_bytes + event_bytes <= self.history.bytes_max:
@@ -378,6 +390,7 @@ class State:
 
     def _rows(self, start: bytes, end: bytes) -> Rows:
         """Return the engine's rows with start ≤ name < end, as they are after the pending changes."""
+        # `overlaid` looks through all pending changes, so count that as work towards the next pause.
         self.work += len(self.pending) // SKIPPED_PER_WORK
         return overlaid(self.engine.scan(start, end), self.pending, start, end)
 
@@ -404,6 +417,7 @@ class State:
         """Give every lease its whole time again. A lease that is already past its deadline is left for `expire`."""
         for number in sorted(self.leases):  # a ledger depends on the order of the changes
             lease = self.leases[number]
+            # Skip a lease that has expired, or that has its whole time left anyway.
             if self.time_ms < lease.deadline_ms < self.time_ms + 1000 * lease.ttl_s:
                 self.renew(lease.id, lease.ttl_s)
             if self.must_pause(1):

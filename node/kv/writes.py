@@ -73,6 +73,7 @@ def apply_write(
     """
     transaction = _Transaction(state, _allowance(request), scope)
     try:
+        # While an alarm is raised, refuse whatever may add a key or a lease, except for raftdeck's own requests.
         if state.alarms and scope is not Scope.INTERNAL and needs_space(request):
             raise RefusedError(Why.NO_SPACE if state.alarms[0].kind == "NOSPACE" else Why.CORRUPT)
         if isinstance(request, Step):
@@ -136,6 +137,7 @@ def _compact(state: State, revision: int) -> StoreResult:
     history = state.history
     if revision > state.revision:
         raise RefusedError(Why.FUTURE)
+    # Compacting at the same revision twice is refused too. 0 is exempt: it is `oldest` before any compaction.
     is_repeated = revision > 0 and revision == history.oldest
     if revision < history.oldest or is_repeated:
         raise RefusedError(Why.COMPACTED, history.oldest)
@@ -204,16 +206,21 @@ class _Transaction:
     def __init__(self, state: State, allowance: int, scope: Scope) -> None:
         self._state = state
         self._hides_reserved = scope is Scope.ETCD
+        """Whether reads, compares and deletes act as if the reserved keys did not exist."""
         self._spares_reserved = scope in (Scope.NATIVE, Scope.ETCD)
+        """Whether a range delete leaves the reserved keys alone."""
         self._work = 0
+        """The work counted so far. Above WORK_MAX, the transaction is refused."""
         self._allowance = allowance
+        """Extra work that may still be spent on looking through earlier writes, without counting towards WORK_MAX."""
         self._writes: list[Item | Removal] = []
-        """In order. No key is put twice (`model.unpack_write`)."""
+        """The queued puts and deletes, in order. No key is put twice (`model.unpack_write`)."""
         self._deleted_from = b""
-        """The first key of all deletes `TO_THE_END`. No other delete can come before a put of its keys."""
+        """The lowest start key of the deletes so far that have no upper bound; empty if there are none (see `_put`)."""
         self._changes: dict[bytes, Item | None] = {}
-        """The first `_merged` writes by name. Only a later step that reads needs them."""
+        """The queued writes by the engine's name for their key, so that later reads see them. None marks a delete."""
         self._merged = 0
+        """How many of `_writes` are in `_changes`. The others are added only when a step reads."""
 
     def run(self, step: Step) -> Steps[StoreResult]:
         """Run one step, which may be a nested transaction, and return its result. Raises `RefusedError`.
@@ -262,8 +269,8 @@ class _Transaction:
         """Check a put, and queue its new item for `commit`. Raises `RefusedError`."""
         revision = self._state.revision + 1
         old = self._state.get(step.key)
-        # Of the earlier deletes, only one without an upper bound can include this key. Others are refused as
-        # duplicates.
+        # Has an earlier step deleted this key? Only a delete without an upper bound can have, because a transaction
+        # that puts a key within any other of its deletes was refused before it ran.
         is_covered = self._deleted_from and step.key >= self._deleted_from
         if is_covered and not (self._spares_reserved and is_reserved(step.key)):
             old = None  # an earlier step of this transaction has deleted it
@@ -273,6 +280,7 @@ class _Transaction:
             self._state.lease(step.lease)  # raises if there is no such lease
         # A new key starts from an item whose numbers are all 0.
         base = old or _MISSING
+        # The old value counts as work only if the step returns or copies it.
         if step.previous or step.keep_value:
             self._charge(len(base.value) // KIB)
         item = Item(
@@ -303,6 +311,7 @@ class _Transaction:
     def _deletable(self, step: Delete) -> Rows:
         """Return the rows of a delete's range, without the reserved keys that the request's scope protects."""
         rows = self._rows(step.key, step.end)
+        # With the scope NATIVE, only a range delete spares reserved keys. With ETCD, every delete does.
         if step.end and self._spares_reserved:
             return without_reserved(rows, step.key, step.end)
         return self._visible(rows, step)

@@ -74,10 +74,11 @@ def answer_stale(state: State, message: Message) -> None:
     """
     reason = f"your term {message.term} is over, I am in term {state.term}"
     if isinstance(message, Append | Heartbeat):
+        # `ok` is False. The indexes and the hint stay empty, because only our term matters to the sender.
         refusal = AppendReply(*head(state, message.sender), False, NO_INDEX, NO_INDEX, NO_TERM)
         state.outbox.send_after_sync.append(explained(state, refusal, reason))
     elif isinstance(message, Vote):
-        refused_vote = VoteReply(*head(state, message.sender), False)
+        refused_vote = VoteReply(*head(state, message.sender), granted=False)
         state.outbox.send_after_sync.append(explained(state, refused_vote, reason))
 
 
@@ -101,6 +102,7 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
     """
     before, role = TRANSITIONS[event]
     assert state.role in before, f"a {state.role.value} has no transition for this: {event}"
+    # Only an awake node that does not lead has a running election timer.
     had_timer = state.leadership is None and not state.quiescent
     if state.leadership is not None:
         # `abort` makes a refusal for each pending read, and `grant_reads` delivers the refusals.
@@ -111,6 +113,7 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
         lose_leader(state, Reason.LATER_TERM, now)  # unless the caller has noted a better reason
     elif leader != state.leader:
         state.leaders_seen += 1
+        # A leader exists, so the candidates that we have refused are no longer a reason to campaign ourselves.
         state.blocked_campaigns = 0
     state.role = role
     state.leader = leader
@@ -137,6 +140,7 @@ def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = N
     if state.leader == NO_NODE:
         return
     if after_ns is None:
+        # A quiescent group has no heartbeats, so any message from the leader's node counts.
         heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
         # Some silences are excused by moving `heard_at` forward. `arrivals` has the real time of the last message.
         heard_at = min(heard_at, state.arrivals.get(state.leader, heard_at))
@@ -163,6 +167,7 @@ def commit_up_to(state: State, index: int) -> None:
         fields = {"index": index, "entries": index - state.commit}
         state.outbox.remarks.add(Remark(state.config.group, "commit", fields))
     state.commit = Index(index)
+    # The memberships are stored with the term and the vote, so that record must be written again.
     if state.memberships.forget_before(state.commit):
         state.outbox.new_hard_state = True
 
@@ -172,6 +177,7 @@ def take_membership(state: State, batch: Batch) -> None:
     if batch.membership is None:
         return
     state.memberships.append(batch.meta.base_index, batch.meta.term, batch.membership)
+    # The memberships are stored with the term and the vote, so that record must be written again.
     state.outbox.new_hard_state = True
 
 

@@ -83,6 +83,7 @@ def _become_pre_candidate(state: State, now: int) -> None:
     state.blocked_campaigns = 0
     remark(state, "timeout", term=state.term)
     lose_leader(state, Reason.SILENCE, now)
+    # `change_role` drops the votes counted so far, so save them.
     undecided = state.tally
     change_role(state, Event.ELECTION_TIMEOUT, now)
     state.tally = undecided  # late votes of the present term may still elect us
@@ -122,6 +123,7 @@ def _become_candidate(state: State, event: Event, now: int) -> None:
     change_role(state, event, now)
     state.tally = Tally(state.membership)
     log = state.log
+    # In a leadership transfer, the request tells the voters to vote although they still hear a leader.
     transfer = event is Event.TAKE_OVER
     for peer in _electors(state):
         vote = Vote(*head(state, peer), log.last_index, log.last_term, transfer)
@@ -147,6 +149,7 @@ def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None
     result = tally.record(voter, granted=granted)
     if result is VoteResult.LOST:
         change_role(state, Event.CAMPAIGN_LOST, now)
+    # We may lead only once our own term and vote are on the disk. `on_own_vote_durable` counts again then.
     elif result is VoteResult.WON and state.hard_state_is_durable():
         # A node that may have lost entries needs all voters. With PreVote, `_count_pre_vote` has checked that.
         if not state.config.pre_vote and _awaits_all_voters(state, now):

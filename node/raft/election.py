@@ -53,6 +53,7 @@ def timeouts_in_force(config: CoreConfig, lag_ns: int) -> Timeouts:
     one factor until the low end is 10 × `lag_ns` or the high end is 2 s. The range never shrinks.
     """
     low, high = config.election_ns_min, config.election_ns_max
+    # `wanted` is the new low end. The second value is the low end at which the high end would reach 2 s.
     wanted = min(_LAG_FACTOR * lag_ns, _STRETCHED_NS_MAX * low // high)
     if wanted <= low or not config.stretches:
         return Timeouts(low, high)
@@ -62,7 +63,8 @@ def timeouts_in_force(config: CoreConfig, lag_ns: int) -> Timeouts:
 def timeouts_behind_queue(timeouts: Timeouts, queue_ns: int) -> Timeouts:
     """Return timeouts for an election in which each vote waits `queue_ns` for the writes before it.
 
-    A candidate and then its voters need that time, and no other node should campaign meanwhile.
+    An election waits twice: first the candidate stores its vote, and then the voters store theirs. So the low end grows
+    by 2 × `queue_ns`. The high end grows by twice that, which spreads the campaigns of different nodes further apart.
     """
     return Timeouts(timeouts.low + 2 * queue_ns, timeouts.high + 4 * queue_ns)
 
@@ -100,6 +102,7 @@ def forget_delay_ns(
     needed then. So there is rarely a split vote, and nobody waits for a random time. All groups of a
     dead node go to the same successor in the same turn, and share one frame per peer and one fsync.
     """
+    # With 3 members and a spread of 30 ms, the places 0, 1 and 2 wait 0, 10 and 20 ms.
     return spread_ns * place_after(members, node, leader) // len({*members, node})
 
 

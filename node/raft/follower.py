@@ -61,6 +61,7 @@ class LostCommitError(AssertionError):
             f"group {group}: the cluster has lost entry {index}, which this node holds as committed"
         )
         self.is_in_snapshot = is_in_snapshot
+        """Whether our snapshot already includes the lost entry."""
 
 
 def step(state: State, message: Message, now: int) -> None:
@@ -110,6 +111,7 @@ def _on_append(state: State, message: Append) -> None:
         take_membership(state, batch)
     state.verified = max(state.verified, outcome.verified)
     commit_up_to(state, min(message.commit, state.verified))  # 5. follow the commit index
+    # A positive reply (`ok` is True) needs no hint, so its last two fields are empty.
     state.outbox.acknowledge(
         AppendReply(*head(state, message.sender), True, outcome.verified, NO_INDEX, NO_TERM)
     )
@@ -160,6 +162,7 @@ def _truncate(state: State, index: Index) -> None:
 def _remark_discarded(state: State, index: Index) -> None:
     """Tell the dashboard which entries a truncation at `index` discards, with one event for each of their terms."""
     # A run is a stretch of entries with the same term. `runs` alternates each run's first index and its term.
+    # A log has no more runs than batches, so this returns all of them.
     runs = state.log.newest_runs(len(state.log))
     starts = runs[::2]
     terms = runs[1::2]
@@ -197,6 +200,7 @@ def _on_offer(state: State, message: SnapshotOffer) -> None:
         state.outbox.offer = message
         return
     state.verified = Index(max(state.verified, index))
+    # A positive reply (`ok` is True) needs no hint, so its last two fields are empty.
     state.outbox.acknowledge(
         AppendReply(*head(state, message.sender), True, index, NO_INDEX, NO_TERM)
     )
@@ -212,6 +216,7 @@ def install(state: State, place: LogStart, membership: Membership | None) -> boo
     assert state.role is not Role.LEADER, "a leader has every committed entry"
     if place.term > state.term:  # at a start: a restored node has a snapshot, but no stored term
         enter_term(state, place.term, NO_NODE)
+    # If our log has an entry at that index, it is not the snapshot's entry. Remove its batch and all later ones.
     conflict = state.log.batch_of(place.index)
     if conflict is not None:
         _truncate(state, conflict.base_index)
@@ -223,6 +228,7 @@ def install(state: State, place: LogStart, membership: Membership | None) -> boo
     state.durable_index = place.index
     state.verified = place.index
     if state.leader != NO_NODE:
+        # A positive reply (`ok` is True) needs no hint, so its last two fields are empty.
         state.outbox.acknowledge(
             AppendReply(*head(state, state.leader), True, place.index, NO_INDEX, NO_TERM)
         )
@@ -244,7 +250,9 @@ def ask_leader(state: State, now: int) -> None:
     if state.leader in (NO_NODE, state.config.node):
         state.outbox.reads += asks.abort()
         return
+    # All new reads share one numbered request, a *round*. It has no index yet, because the leader supplies that.
     has_new_round = asks.register(NO_INDEX, now)
+    # The request or its answer may be lost. Do not repeat it while the caller has stopped the timers (`is_held`).
     is_overdue = now - asks.asked_at >= state.config.heartbeat_ns and not state.is_held
     if has_new_round or is_overdue:
         asks.asked_at = now
@@ -274,6 +282,7 @@ def forget_leader(state: State, now: int, spread_ns: int) -> None:
     The followers campaign one after another within `spread_ns`. If we have promised not to campaign during the leader's
     lease, that period begins when the promise ends.
     """
+    # With `timers_only`, only an expired timer may start an election, and a broken connection may not.
     if state.role is not Role.FOLLOWER or state.leader == NO_NODE or state.config.timers_only:
         return
     delay = forget_delay_ns(state.membership.voters, state.config.node, state.leader, spread_ns)

@@ -36,6 +36,7 @@ def check_append(log: LogView, commit: Index, message: Append) -> Accepted | Ref
     count as matching.
     """
     if message.prev_index > commit and not log.matches(message.prev_index, message.prev_term):
+        # The logs differ at `prev_index`. Hint at our last entry before it that may still match.
         below = min(message.prev_index - 1, log.last_index)
         return Refused(*log.hint_for(below, message.prev_term))
     verified = message.prev_index
@@ -45,6 +46,7 @@ def check_append(log: LogView, commit: Index, message: Append) -> Accepted | Ref
     for batch in message.batches:
         assert isinstance(batch, Batch), "an incoming Append carries bytes"
         meta = batch.meta
+        # Each batch must follow the previous one directly. Terms never fall, and never exceed the leader's term.
         if meta.base_index != verified + 1 or not term <= meta.term <= message.term:
             return None
         verified = meta.last_index

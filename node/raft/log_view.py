@@ -44,12 +44,13 @@ class LogView:
         """Where our newest durable snapshot ends. The log is released up to there at most."""
         self._metas: list[BatchMeta] = []
         self._bases: list[int] = []
+        """The first index of each batch in `_metas`."""
         self._runs: list[tuple[int, int]] = []
         """(first index, term) of each run of equal terms, oldest first."""
         self._totals: list[int] = []
         """Bytes of each batch and of all before it, also of those that were compacted since the start."""
         self._released_bytes = 0
-        """The same at the compaction point."""
+        """Bytes of all batches that were compacted since this view was built."""
         for meta in batches:
             self.append(meta)
 
@@ -153,6 +154,7 @@ class LogView:
         size = 0
         for count, meta in enumerate(batches):
             size += meta.size
+            # This batch exceeds the limit, so stop before it, unless it is the first one.
             if size > bytes_max and count:
                 return tuple(batches[:count])
         return tuple(batches)
@@ -176,6 +178,7 @@ class LogView:
         If no batch qualifies, return the compaction point. A leader uses this to bound the log kept for a slow
         follower.
         """
+        # The bytes after a batch are `_total` minus its own total. So find the last total ≤ `_total - bytes_min`.
         last_with_enough_behind = bisect_right(self._totals, self._total - bytes_min) - 1
         position = min(self._position(limit), last_with_enough_behind)
         # `limit` lies inside this batch, so take the batch before it.

@@ -62,6 +62,7 @@ class Memberships:
         A leader may be the only node that has stored the last step of its own removal. Then no other
         node can win, because its log is the longest (thesis §4.2.2).
         """
+        # `changes` has the last committed membership and all later ones.
         possible = [change.membership for change in self.changes] or [self.base]
         return any(membership.may_vote(node) for membership in possible)
 
@@ -78,9 +79,11 @@ class Memberships:
 
     def forget_before(self, commit: Index) -> bool:
         """Forget the memberships before the last committed one. Tells whether there were any."""
+        # The first change can go only if a second one exists and is committed.
         if len(self.changes) < 2 or self.changes[1].index > commit:
             return False
         done = sum(change.index <= commit for change in self.changes)
+        # `done` changes are committed. Keep the last of them, because a truncation could put it into force again.
         self.changes = self.changes[done - 1 :]
         return True
 

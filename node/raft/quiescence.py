@@ -41,7 +41,9 @@ class QuiescenceOffer:
     def __init__(self) -> None:
         """Start without an offer."""
         self._quiet_beats = 0
+        """How many heartbeats in a row have found the group idle."""
         self._round = 0
+        """The number of the heartbeat round in which the offer was first made; 0 without an offer."""
         self._agreed: set[NodeId] = set()
 
     def renew(self, reads: PendingReads, *, idle: bool) -> bool:
@@ -69,6 +71,7 @@ class QuiescenceOffer:
 
     def take_answer(self, message: HeartbeatReply) -> None:
         """Record whether a follower agrees. It may decline later, for example after a restart."""
+        # Ignore the reply if there is no offer, or if it answers a heartbeat from before the offer.
         if not self._round or message.round < self._round:
             return
         if message.quiesce:

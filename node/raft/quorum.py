@@ -29,6 +29,7 @@ def quorum_reached(membership: Membership, values: Mapping[NodeId, int]) -> int:
 
     In a joint membership, a majority of the old voters must have reached it too. A voter without a value has 0.
     """
+    # This is `values.get(voter, 0)` for each voter.
     reached = quorum_index(map(values.get, membership.voters, repeat(0)))
     if membership.outgoing:
         old = quorum_index(map(values.get, membership.outgoing, repeat(0)))

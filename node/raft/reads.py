@@ -74,8 +74,11 @@ class PendingReads:
         self._waiting: list[tuple[ReadContext | ReadIndex, int, bool]] = []
         """Each read without a round: its context, the age that it accepts, whether it is a lease read."""
         self._rounds: deque[_Round] = deque()
+        """The rounds that are not confirmed yet, oldest first."""
         self._proven_at = NEVER
+        """When the latest confirmed round started."""
         self._proven_index = NO_INDEX
+        """The index at which the reads of that round were granted."""
         self._lease_round = 0
         """The latest lease round, while it is not confirmed; else 0."""
         self._leased_at = NEVER
@@ -117,7 +120,7 @@ class PendingReads:
         for context, max_age_ns, lease in self._waiting:
             proven_at = self._leased_at if lease else self._proven_at
             if now - proven_at < max_age_ns:
-                grants.append(ReadGrant(context, max(commit, self._proven_index), True))
+                grants.append(ReadGrant(context, max(commit, self._proven_index), ok=True))
             else:
                 unproven.append((context, max_age_ns, lease))
         self._waiting = unproven
@@ -160,7 +163,9 @@ class PendingReads:
             if proven.number == self._lease_round:
                 self._lease_round = 0
             self._proven_index = max(proven.commit, index)
-            grants += [ReadGrant(context, self._proven_index, True) for context in proven.contexts]
+            grants += [
+                ReadGrant(context, self._proven_index, ok=True) for context in proven.contexts
+            ]
         return grants
 
     def abort(self) -> list[ReadGrant]:
@@ -170,4 +175,4 @@ class PendingReads:
         self._lease_round = 0
         self._rounds.clear()
         self._waiting.clear()
-        return [ReadGrant(context, NO_INDEX, False) for context in contexts]
+        return [ReadGrant(context, NO_INDEX, ok=False) for context in contexts]

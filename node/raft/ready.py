@@ -67,6 +67,7 @@ class Outbox:
         self.epoch = 0
         """Number of truncations of the log (see `PersistToken`)."""
         self.new_hard_state = False
+        """Whether the term, the vote or the memberships must be stored. `Ready` explains the following fields."""
         self.truncate_from: Index | None = None
         self.start: LogStart | None = None
         self.offer: SnapshotOffer | None = None
@@ -75,7 +76,7 @@ class Outbox:
         self.send_after_sync: list[Message] = []
         self.reads: list[ReadGrant] = []
         self.remarks = Remarks()
-        """They are no work, so they are not part of a `Ready`."""
+        """Notes for the dashboard. They need no action, so they are not part of a `Ready`."""
 
     @property
     def stores(self) -> bool:

@@ -69,6 +69,7 @@ class State:
         """
         self.config = config
         self.build = build
+        """Encodes the batches that Raft itself appends: a membership, or a new leader's empty batch."""
         self.contacts = contacts
         self.arrivals = {} if arrivals is None else arrivals
         """When each node's last message really came; `contacts` excuses some silences. No rule reads this."""
@@ -82,6 +83,7 @@ class State:
         self.durable_hard_state = hard_state
         self.durable_index = log.last_index
         self._init_volatile()
+        # If recovery has corrected the term, the vote or the memberships, store the corrected record.
         self.outbox.new_hard_state = hard_state != self.hard_state()
         self._init_controls()
         self._init_statistics(now)
@@ -122,7 +124,7 @@ class State:
         self.pre_tally: Tally | None = None
         """A pre-candidate's pre-votes for the next term."""
         self.blocked_campaigns = 0
-        """The requests for votes that we have refused for their logs since our last leader or campaign."""
+        """How often we have refused a candidate for its outdated log since our last leader or campaign."""
 
         # Volatile state of a leader.
         self.leadership: Leadership | None = None
@@ -146,7 +148,9 @@ class State:
         # Our replies to heartbeats report the next three to the leader (`messages.HeartbeatReply`).
         self.disk_full = False
         self.apply_ms = 0
+        """How long we need to apply our backlog of entries before we could lead."""
         self.declines_offer = False
+        """Whether we refuse to fetch the snapshot that the leader has offered."""
         self.hold_share: Callable[[int], int] = _whole
         """Returns this group's part of a limit for the log that the node keeps (`node.sharing`). It is pure."""
         self.is_busy = False

@@ -39,7 +39,7 @@ def on_vote(state: State, message: Vote, now: int) -> None:
             state.vote = message.sender
             state.outbox.new_hard_state = True
         state.reset_election_timer(now)
-    reply = VoteReply(*head(state, message.sender), grant)
+    reply = VoteReply(*head(state, message.sender), granted=grant)
     state.outbox.send_after_sync.append(explained(state, reply, reason))
 
 
@@ -64,6 +64,7 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
         if not grant:
             # After several such refusals, even a node without a vote campaigns (`State.may_campaign`).
             state.blocked_campaigns += 1
+    # A grant repeats the proposed term. A refusal carries our own term, so that a sender that is behind learns it.
     term = message.term if grant else state.term
     reply = PreVoteReply(state.config.group, state.config.node, message.sender, term, grant)
     state.outbox.send_now.append(explained(state, reply, reason))
@@ -80,6 +81,7 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
     """
     cause = state.cause
     voters = state.membership.voters
+    # Give way only in the first campaign after a broken connection, which is within one minimum election timeout.
     if cause.reason is not Reason.CONNECTION or now - cause.at >= state.timeouts.low:
         return False
     if rival.sender not in voters:
