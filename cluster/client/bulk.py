@@ -80,6 +80,7 @@ class KeyList(Listed):
         self._keys = list(keys)
         if set(map(type, self._keys)) != {bytes}:  # much faster than checking each key
             check_bytes(*self._keys)
+        # Every get counts with the same nominal size towards the client's limit on pending bytes.
         super().__init__([QUERY_BYTES] * len(self._keys))
         lengths = set(map(len, self._keys))
         if min(lengths) == 0 or max(lengths) > KEY_BYTES_MAX:
@@ -91,6 +92,7 @@ class KeyList(Listed):
 
     def queries(self, places: Sequence[int]) -> list[list[object]]:
         """Return the queries at `places`, in the format of a READ request."""
+        # 1 is the code of a get.
         return [[1, key] for key in _pick(self._keys, places)]
 
 
@@ -208,6 +210,7 @@ class BulkResult[R](Sequence[R]):
         self._length = length
         self._chunks = chunks
         self._found: dict[int, R] | None = None
+        """The results by position. The first lookup builds this from `_chunks`."""
         self.errors = errors
 
     def check(self) -> Self:
@@ -257,8 +260,11 @@ class Bulk:
         self.submitted = submitted
         self.deadline = deadline
         self._left = len(listed)
+        """How many operations have not ended yet."""
         self._chunks: list[tuple[Sequence[int], Collection[Outcome | GetResult]]] = []
+        """For each answered part: the places of its operations, and their results."""
         self._errors: dict[int, ClientError] = {}
+        """By place."""
 
     def succeeded(self, places: Sequence[int], results: Outcomes | GetResults) -> Completion | None:
         """Add results. Return the completion if they were the last."""
@@ -293,7 +299,7 @@ class BulkPart:
         self.submitted = bulk.submitted
         self.deadline = bulk.deadline
         self.is_expired = False
-        """See `Pending.is_expired`."""
+        """Whether the operations have failed at their deadline, but still have their positions in a request."""
 
     @property
     def sizes(self) -> Sequence[int]:

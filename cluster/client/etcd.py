@@ -102,7 +102,9 @@ class _Expense:
 
     lock: threading.Lock = field(default_factory=threading.Lock)
     cheap_until_s: float = 0
+    """Until this time, all writes are ordinary."""
     has_ballast: bool = False
+    """Whether the filler keys that the slow comparisons read have been written."""
 
 
 @dataclass(slots=True)
@@ -151,6 +153,7 @@ class Gateway:
             self._target = (target + 1) % len(self.ports)
             if isinstance(error, IndefiniteError):
                 raise IndefiniteError("no answer") from None
+            # `post` raises OSError only if it could not connect, so nothing was sent.
             raise DefiniteError(f"not connected: {error}") from None
 
     def try_put(self, key: bytes, value: bytes) -> bool:
@@ -175,6 +178,7 @@ class Gateway:
 
     def get(self, key: bytes) -> GetResult:
         """Read a key."""
+        # Appending a zero byte gives the next possible key, so the range holds only `key`.
         found = self.range(Range(key, key + b"\0"))
         return GetResult(found.revisions[0], next(iter(found.items), None))
 
@@ -215,9 +219,9 @@ class Gateway:
     def _padding(self) -> Iterator[list[object]]:
         """Yield the slow comparisons that make the next write expensive for etcd, or [] for an ordinary write.
 
-        After an expensive write, the writes stay ordinary until it has taken only `expensive_percent` of the time.
-        etcd applies a write even if its client has given up, so without this pause its backlog would grow without
-        end.
+        Expensive writes may fill only `expensive_percent` of the time. At 10 %, an expensive write of 1 s is followed
+        by 9 s of ordinary ones. etcd applies a write even if its client has given up, so without this pause its
+        backlog would grow without end.
         """
         began_s = clock.monotonic()
         percent = self.expensive_percent
@@ -229,6 +233,7 @@ class Gateway:
         try:
             yield self._slow_comparisons()
         finally:
+            # The write and the pause together last 100 / percent times as long as the write alone.
             shared.cheap_until_s = began_s + (clock.monotonic() - began_s) * 100 / percent
             shared.lock.release()
 
@@ -248,6 +253,7 @@ class Gateway:
                 raise DefiniteError(f"not sent, because the ballast is missing: {error}") from None
             self._expense.has_ballast = True
         span = encoded(key=_BALLAST, range_end=prefix_end(_BALLAST))
+        # "Every ballast key has a version below 2^50": no key is written that often.
         always_true = {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}
         return [always_true] * _OPERATIONS_MAX
 

@@ -40,8 +40,10 @@ class ClientFuture[T](Call):
         node: int | None = None,
         mode: ReadMode | None = None,
     ) -> None:
+        # `subject` is the operation or query, and `deadline` is in monotonic ns. `node` and `mode` are for reads.
         Call.__init__(self, subject, deadline, node, mode)  # cheaper than super()
         self._completion: Completion | None = None
+        """The result or the error, once the operation has ended."""
         self._callbacks: list[Callable[[ClientFuture[T]], object]] = []
 
     def done(self) -> bool:
@@ -111,6 +113,7 @@ class ClientFuture[T](Call):
         """Block until the operation has ended, and return its completion. Raises TimeoutError after `timeout`."""
         if self._completion is None:
             if is_finalizing():  # Python exits, so the client's thread will never complete it
+                # A write may already have reached a node. A read changes nothing, so its failure is definite.
                 is_write = isinstance(self.subject, Operation | Writes)
                 error = IndefiniteError(EXITING) if is_write else DefiniteError(EXITING)
                 return Completion(Ticket(0), None, error)

@@ -46,17 +46,20 @@ class _LoopEngine(Engine):
         """Let the running loop watch the sockets, in place of a thread."""
         self._is_gathering = False
         self._recent_batch = 0
-        """The size of the largest recent batch. It shrinks by an eighth with each smaller batch."""
+        """The most calls that were recently gathered at once. It shrinks by an eighth with each smaller batch."""
         self._loop = asyncio.get_running_loop()
         self._soon: asyncio.Handle | None = None
+        """The turn that is scheduled to run at once, if any."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0
+        """When `_timer` runs a turn for the core's next deadline (monotonic ns)."""
         self._loop.add_reader(self._connections.fileno(), self._step)
         self._wake()
 
     def submit(self, calls: Sequence[Call]) -> None:
         """Queue calls, and begin to gather further ones if many calls overlap."""
         super().submit(calls)
+        # Calls overlap if many were recently sent together, or if many are waiting for answers.
         many_overlap = max(self._recent_batch, len(self._calls)) >= OVERLAP_MIN
         if many_overlap and not self._is_gathering:
             self._is_gathering = True
@@ -73,13 +76,16 @@ class _LoopEngine(Engine):
         """
         gathered = len(self._inbox)
         now_s = self._loop.time()
+        # A timer can be late by about PAUSE_S even on an idle loop, so only twice that counts as late.
         was_busy = gathered > gathered_before or now_s > due_s + 2 * PAUSE_S
         if was_busy and now_s < until_s:
+            # The larger the expected batch, the longer it pays to wait for its next call.
             pause_s = max(PAUSE_S, PAUSE_S_PER_CALL * max(gathered, self._recent_batch))
             next_due_s = min(until_s, now_s + pause_s)
             self._loop.call_at(next_due_s, self._gather, gathered, next_due_s, until_s)
         else:
             self._is_gathering = False
+            # Let the memory of a large batch fade by an eighth, so that gathering stops when the load drops.
             self._recent_batch = max(gathered, self._recent_batch * 7 // 8)
             self._step()
 

@@ -42,10 +42,11 @@ class Pace:
 
     def __init__(self) -> None:
         self.probe: Flight | None = None
-        """The last probe, until it is answered."""
+        """The write that was last sent alone to measure a small request's latency, until it is answered."""
         self.is_probed = False
         """Whether a probe has measured `_fastest_ns` since the answers became slow."""
         self._fastest_ns = NEVER
+        """The lowest latency since the last probe, including the probe's own."""
         self.service_ns = 0
         """The average time for which an answer is the next one due, with the usual window."""
         self.latency_ns = 0
@@ -83,6 +84,7 @@ class Pace:
         is_slow = self.latency_ns >= _SIZE_FACTOR * usual_ns
         fills_two_parts = shared.pending_bytes >= 2 * _PART_BYTES_MIN
         if is_slow and fills_two_parts:
+            # Give each request of the usual window an equal share of the pending bytes.
             return max(_PART_BYTES_MIN, shared.pending_bytes // REQUESTS_IN_FLIGHT)
         self.is_probed = False  # the next slow period needs a new probe
         return 0
@@ -101,7 +103,8 @@ class Pace:
         size_max = config.requests_in_flight * config.request_bytes
         if len(flights) >= REQUESTS_IN_FLIGHT_MAX or size >= size_max:
             return NEVER
-        # Spread the extra requests evenly over one round trip.
+        # With one request every latency / REQUESTS_IN_FLIGHT_MAX, the widest window is spread evenly over one round
+        # trip.
         newest = next(reversed(flights))
         return newest.sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // REQUESTS_IN_FLIGHT_MAX)
 

@@ -62,17 +62,21 @@ async def changed(
     False if nothing happens for `wait_ms`. `ask` sends one query, a long poll that the node holds for at most
     `step_ms`.
     """
+    # Ask for the events after `revision`. The node answers at once if its map is below `reached`.
     query = ReadEvents(key, end, revision + 1, reached=revision)
     while wait_ms > 0:
         try:
             result = (await ask(replace(query, wait_ms=min(wait_ms, step_ms)))).accepted()
         except RefusedError:
+            # The history is gone, so a change cannot be ruled out.
             return True
         was_restored = result.revision < query.reached
         if result.events or was_restored:
             return True
+        # The next query continues at this revision, after the first `skip` of its events.
         next_revision, skip = result.next_event
-        if next_revision > result.revision:  # no history was left, so the node has waited
+        # Count the time only if the node has reached the end of its history, because only then does it wait.
+        if next_revision > result.revision:
             wait_ms -= step_ms
         query = ReadEvents(key, end, next_revision, skip, reached=result.revision)
     return False
@@ -93,15 +97,18 @@ def _select(request: Select) -> Dialogue:
     All pages are read at one revision, so they form a snapshot. Raises `RefusedError` if the result is too large.
     """
     check_step(request)
+    # `wanted` is how many items to fetch. A request is plain if the client need not sort or filter its items.
     if request.count_only:
         wanted = 0
     elif request.is_plain and request.limit > 0:
         wanted = request.limit + 1  # the extra item tells whether there are more
     else:
         wanted = ALL  # the client must sort or filter before it can apply a limit
+    # Sorting by value needs the values, even if the caller wants only the keys.
     keys_only = request.keys_only and request.sort_by != "value"
     query = ReadPage(request.key, request.end, request.revision, wanted, keys_only)
     first = yield query
+    # If the request names no revision, the first page's revision becomes that of the snapshot.
     revision = request.revision if request.revision > 0 else first.revision
     items: list[Item] = list(first.items)
     count = first.count
@@ -148,10 +155,12 @@ def _whole_revisions(query: ReadEvents) -> Dialogue:
     page = yield query
     events = list(page.events)
     next_revision, skip = page.next_event
-    # A revision can have more events than a page. Read on while the page ends inside the first revision.
+    # A revision can have more events than a page. Read on while the page ends inside the first revision, unless the
+    # map has not reached that revision yet. `skip` counts its events that were already read.
     while next_revision == query.revision and query.revision <= page.revision:
         page = yield replace(query, skip=skip, wait_ms=0)
         events += page.events
         next_revision, skip = page.next_event
+    # Leave out the events of a revision that the last page has only begun. The next call reads it from its start.
     complete = [event for event in events if event.item.mod_revision < next_revision]
     return StoreResult(page.revision, events=complete, next_event=(next_revision, 0))

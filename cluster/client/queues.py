@@ -82,6 +82,7 @@ class WriteQueue:
         """
         shared = self._shared
         config = shared.config
+        # The client needs no answer below the lowest sequence number in flight, or the next one if none is in flight.
         acked_below = self._next_seq
         for flight in in_flight:
             if isinstance(flight, WriteFlight) and flight.session == self.session:
@@ -113,6 +114,7 @@ class WriteQueue:
         first_seq = self._next_seq
         seq_end = min(first_seq + config.request_operations, acked_below + REPLIES_PER_SESSION_MAX)
         bytes_max = config.request_bytes
+        # `part_bytes` does not apply to a bulk, because its caller has chosen its size.
         is_divided = part_bytes and type(queue[0]) is not BulkPart
         enough_bytes = part_bytes if is_divided else bytes_max
         operations: list[Waiting] = []
@@ -125,6 +127,7 @@ class WriteQueue:
             if type(waiting) is BulkPart:
                 if operations and free > 1:
                     break  # the bulk gets the next request
+                # Take as many of the bulk's writes as fit. An empty request takes one even if it is too large.
                 fitting = waiting.fitting(seq_end - seq, bytes_max - size)
                 if operations and not fitting:
                     break

@@ -41,9 +41,11 @@ class Results:
         """
         shared = self._shared
         rejected: list[Waiting] = []
-        by_position = outcomes.run or outcomes  # a run finds an outcome without a search
+        # Both can be indexed by a write's position in the request, but the compact form is faster.
+        by_position = outcomes.run or outcomes
         end = 0
         for waiting in flight.operations:
+            # `waiting` is one write or several of a bulk. Its outcomes are those from `start` to `end`.
             start = end
             end += waiting.count
             # An expired write has already failed with a timeout.
@@ -93,6 +95,7 @@ class Results:
     def complete_reads(self, flight: Flight, results: Sequence[list[object]]) -> list[Waiting]:
         """Give each read of an answered request its result. Return the reads for which the reply had no room."""
         asked_count = sum(waiting.count for waiting in flight.operations)
+        # A valid reply answers at least the first read, and no more reads than were asked.
         if not 0 < len(results) <= asked_count:
             for waiting in flight.live():
                 self.fail(waiting, DefiniteError(MISMATCH))
@@ -107,6 +110,7 @@ class Results:
             if not own_results:
                 unanswered.append(waiting)
             elif type(waiting) is BulkPart and len(own_results) < waiting.count:
+                # The reply ends in the middle of this part, so only its first reads are answered.
                 answered, rest = waiting.cut(len(own_results))
                 self._complete_read(answered, own_results)
                 unanswered.append(rest)

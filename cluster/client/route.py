@@ -58,8 +58,10 @@ class Route:
         self._nodes = nodes
         self._config = config
         self._pinned = pinned
+        """The only node that this route may use, or NO_NODE."""
         self._leader = pinned
         self._term = NO_TERM
+        """The newest term in the answers so far. Hints from older terms are ignored."""
         self._guess = nodes[0]
         """The node to ask while the leader is unknown."""
         self._silent: dict[NodeId, int] = {}
@@ -116,6 +118,7 @@ class Route:
         """Note that `node` is not the leader. Follow its hint (`origin.leader`) if usable, or else search on."""
         self._silent.pop(node, None)
         hint = origin.leader
+        # A hint counts only if it is not from an older term, and names another node that is not being avoided.
         is_current = origin.term >= self._term
         self._term = max(self._term, origin.term)
         is_usable = hint not in (node, NO_NODE) and not self._avoids(hint, now)
@@ -134,6 +137,7 @@ class Route:
         self._leader = hint
         self.confirmed = False
         trouble = f"node {node}: not the leader, redirects to node {hint}"
+        # Follow the first hints without a pause. Each counts as a failure, in case two nodes name each other.
         if self._failures < _HINTS_IN_A_ROW:
             self._failures += 1
             self.resume_at = now
@@ -184,6 +188,7 @@ class Route:
     def _try_next(self, node: NodeId, now: int) -> None:
         """Guess the next node after `node` that is not avoided. If all are avoided, guess the very next one."""
         nodes = self._order()
+        # Rotate the list, so that it begins after `node` and ends with it.
         place = nodes.index(node) + 1 if node in nodes else 0
         order = nodes[place:] + nodes[:place]
         self._leader = NO_NODE
@@ -305,6 +310,7 @@ class NearestRoute(FollowerRoute):
         if self._is_ready(node, now):
             late_count = min(self._late_counts.get(node, 0) + 1, _LATE_COUNT_MAX)
             self._late_counts[node] = late_count
+            # Stay away for 2 timeouts after the first late answer, for 4 after the second, and so on.
             self._unready[node] = now + (timeout_ns << late_count)
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
@@ -329,6 +335,7 @@ class NearestRoute(FollowerRoute):
         With regions, a client that has had no answer yet first retries a few times. Its connection to the nearest
         node may still be opening.
         """
+        # `heard_at` is negative until the first answer.
         is_new = self.heard_at < 0 and self._failures < _CONNECT_ATTEMPTS
         if self._shared.round_trips and is_new:
             self._back_off(now, f"node {node}: not connected")

@@ -11,7 +11,7 @@ from node.raft.types import NodeId
 
 
 class Shared[PipelineT]:
-    """The state that all pipelines of one core share."""
+    """The state that all pipelines of one client share. A *pipeline* sends and retries the requests of one group."""
 
     __slots__ = (
         "allowance_ns",
@@ -40,7 +40,7 @@ class Shared[PipelineT]:
         nonce: int = 0,
     ) -> None:
         self.nonce = nonce
-        """See `ClientCore`."""
+        """A random number that keeps this client's sessions apart from all others; 0 if it has none."""
         self.cluster_id = cluster_id
         self.nodes = list(nodes)
         """All routes share this list. A refusal may add a node that joined later."""
@@ -48,18 +48,21 @@ class Shared[PipelineT]:
         """Where this client begins to look for a follower, so that clients use different ones."""
         self.config = config
         self.allowance_ns: Callable[[int], int] | None = None
-        """See `Connections.allowance_ns`."""
+        """On emulated hardware: how much longer an answer may take, given the number of bytes under way."""
         self.round_trips: Mapping[NodeId, int] = {}
-        """See `Connections.round_trips`."""
+        """In a cluster with regions: the round trip to each node, in ns."""
         self.requests: dict[int, tuple[PipelineT, Flight]] = {}
-        """Every unanswered attempt, by request id."""
+        """By request id: the pipeline and the request (`Flight`) of every unanswered attempt."""
         self.outgoing: list[Outgoing] = []
+        """The requests that the core's next `poll` returns for sending."""
         self.completions: list[Completion] = []
+        """The results and errors that the caller has not taken yet."""
         self.pending = 0
+        """How many operations are submitted and not completed. `pending_bytes` is their size."""
         self.pending_bytes = 0
         self.next_request_id = 1
         self.single_clock = 0
-        """See `ClientCore.expect_one_write`."""
+        """The Unix time (µs) that identifies a write without a session, or 0. See `ClientCore.expect_one_write`."""
 
     def answer_ns_max(self) -> int:
         """Return the time in which a ready node answers a small request, at any distance."""

@@ -192,7 +192,8 @@ class Store:
         except RefusedError:
             raise
         except (TypeError, ValueError, AttributeError, OverflowError, DefiniteError) as error:
-            # A field of a wrong type may be the cause. If so, raise an error that names the field.
+            # A field of a wrong type can cause any of these Python errors, or a node's BAD_REQUEST. If there is such
+            # a field, raise an error that names it. Otherwise the original error is raised again.
             if not isinstance(error, DefiniteError) or error.status is Status.BAD_REQUEST:
                 kind = ValueError if isinstance(error, ValueError) else ArgumentError
                 _check_fields(request, kind)
@@ -244,6 +245,7 @@ class Store:
         `seen` is the store's revision in the last answer. Raises `RefusedError` (FUTURE) if the revision goes back,
         because the cluster was then restored from a backup.
         """
+        # Reads are linearizable by default, and also in the mode FOLLOWER.
         has_defaults = self.mode is None and self.node is None
         is_linearizable = has_defaults or self.mode in (LINEARIZABLE, FOLLOWER)
         # The node uses this random id to count the watchers of each client.
@@ -309,6 +311,7 @@ class Store:
         key = b"%s/%x" % (name, lease)
         deadline = monotonic() + wait_s
         _, selected = self.do(Txn(then=[Put(key, lease=lease), Select(key)])).results
+        # The revision that created our key is both its place in the queue and the fencing token.
         token = selected.items[0].create_revision
         # Our key and all older ones, which are ahead of it in the queue.
         ahead = Select(*with_prefix(name + b"/"), keys_only=True, created=(0, token))

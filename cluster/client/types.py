@@ -140,6 +140,7 @@ class ClientConfig:
                 object.__setattr__(self, setting.name, math.ceil(value))
         limits = {
             "request_operations": ENTRIES_PER_REQUEST_MAX,
+            # The nodes keep a limited number of replies for a session. A window of full requests must fit into that.
             "requests_in_flight": REPLIES_PER_SESSION_MAX / (self.request_operations or 1),
             "request_bytes": REQUEST_BYTES_MAX,
             "request_queries": QUERIES_PER_REQUEST_MAX,
@@ -274,6 +275,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 def key_after(key: bytes) -> bytes:
     """Return the first key after `key`; empty if there is none."""
+    # A key of the maximum length cannot be extended, so the next key is the first one without it as a prefix.
     return key + b"\0" if len(key) < KEY_BYTES_MAX else prefix_end(key)
 
 

@@ -66,6 +66,7 @@ class Window:
 
         If the attempt is unanswered, the next attempt inherits the start of its timeout.
         """
+        # `current` is the request id of the awaited attempt, or 0 if there is none.
         request_id = flight.current
         flight.current = 0
         was_awaited = self.awaited.pop(request_id, None) is not None

@@ -86,6 +86,8 @@ def new_id_for(cluster_id: bytes, log: str, groups: int = _USUAL_GROUPS) -> int:
     producer then hangs. In the same group, the term cannot fall.
     """
     digest = hashlib.sha256(bytes(cluster_id) + repr(log).encode()).digest()
+    # Round the random id down to a multiple of `groups`, and add a remainder that depends only on the cluster and the
+    # log's name.
     return new_id() // groups * groups + int.from_bytes(digest) % groups
 
 
@@ -106,12 +108,15 @@ class Admin(Closing):
         self.map = Client(with_fields(endpoints, groups=1), timeout=timeout).allowing_reserved()
         """A client of group 0. It may change raftdeck's own keys."""
         self.session = Session(endpoints)
+        """The background thread that sends the requests to the sequencers."""
         self.endpoints = endpoints
         shared = self.session.map_of(self.map)
         self.transactions = Transactions(self.session.router, shared, int(timeout * SECOND))
+        """The coordinator of transactions. Its methods are coroutines, which `session` runs."""
         self.groups = Groups(shared)
-        """The methods of these two are coroutines for `session`."""
+        """The consumer groups. Its methods are coroutines too."""
         self._guard: Guard | None = Guard(self.map)
+        """Refuses changes that would damage a view or an archive. None after `allowing_reserved`."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -199,12 +204,14 @@ class Admin(Closing):
         given = {
             "nodes": nodes and tuple(nodes),
             "retain_s": retain_s,
+            # A new `retain_s` counts from a record's arrival, and not from its own time as Kafka's retention does.
             "is_dated": None if retain_s is None else False,
             "retain_bytes": retain_bytes,
         }
 
         def altered(log: LogSpec) -> LogSpec:
             log = replace(log, **{key: value for key, value in given.items() if value is not None})
+            # Check the storage nodes against the members only if the nodes change.
             changes.check(log, None if nodes is None else self.members())
             return log
 
@@ -355,6 +362,7 @@ class Admin(Closing):
 
         def forgetting(catalog: Catalog) -> Catalog:
             removed = (*catalog.removed, *sorted(lost - catalog.partition_ids))
+            # The catalog remembers only the newest REMOVED_MAX ids.
             return replace(catalog, removed=removed[-REMOVED_MAX:])
 
         self._change(forgetting, if_damaged=Catalog())
@@ -462,6 +470,7 @@ class Admin(Closing):
                         f"partition {number}: n{node} has not compacted its copies ({reply}); see: raftdeck status"
                     )
 
+        # Each partition with every node that stores one of its epochs and is still a member.
         replicas = {
             (number, node)
             for number, report in reports.items()
@@ -490,6 +499,7 @@ class Admin(Closing):
             Consumer groups whose offsets point into lost records are moved back.
             """
             old = before.now
+            # An epoch's number is the term of its sequencer. With 0, no epoch is open, so any new one will do.
             open_epoch = old.term if old.phase == "active" else 0
             if old.phase != "active" and before.epochs:
                 # Recovery may drop records. First label the offsets at risk with their epoch, for `pull_back`.

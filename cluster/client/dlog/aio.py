@@ -21,6 +21,8 @@ from wal.common.system.clock import monotonic
 
 
 class _Wrapper[C: Closing]:
+    """Wraps a blocking client of the class `_kind`. `async with` creates it as `sync`, and closes it."""
+
     _kind: Callable[..., C]
     sync: C
 

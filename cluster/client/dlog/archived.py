@@ -38,5 +38,6 @@ def finish_trims(admin: Admin, log: LogSpec, numbers: Container[int] | None = No
     if trims:
         log = admin.log(log)  # it may have more partitions by now
         for number, span in admin.offsets(log, trims).items():
+            # Skip a trim that is already done, or that lies beyond the partition's end.
             if span.start < trims[number] <= span.stop:
                 admin.trim(log, number, trims[number])

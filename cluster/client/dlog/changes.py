@@ -97,6 +97,7 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
         raise LogError(f"there is no {names(unknown)} among the voters, which are {names(members)}")
     if len(nodes) < len(log.nodes):
         raise LogError("the list of storage nodes names a node twice")
+    # A sequencer that stores no copy needs a node of its own.
     needed = replication.n if log.sequencer_stores else replication.n + 1
     if len(nodes) < needed:
         who = f"{replication.n} copies" + (
@@ -121,6 +122,7 @@ def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
     Its partitions are listed as removed, so that the nodes delete their records.
     """
     log = find(catalog, name)
+    # The catalog remembers only the newest REMOVED_MAX of these ids.
     removed = (*catalog.removed, *(partition.id for partition in log.partitions))
     return Catalog(
         tuple(other for other in catalog.logs if other is not log), removed[-REMOVED_MAX:]
@@ -134,6 +136,7 @@ def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
     """
     if not 1 <= count <= PARTITIONS_MAX:
         raise LogError(f"a log must have 1 to {PARTITIONS_MAX} partitions, not {count}")
+    # Each pair is one partition's range of hashes: its lowest hash, and the lowest of the next partition.
     bounds = pairwise(HASHES * index // count for index in range(count + 1))
     return replace(
         log,

@@ -61,15 +61,20 @@ class Consumer(Closing):
         if isinstance(start, str) and start not in ("earliest", "latest"):
             raise ValueError(f"start: {start!r} is not 'earliest', 'latest' or a map of offsets")
         self._chosen = None if partitions is None else list(partitions)
+        """The numbers of the partitions to read; None means all."""
         self._readers: dict[int, Reader] = {}
         self._reads: dict[int, Future[list[Batch]]] = {}
+        """By partition number: the read that is running, or whose result has not been taken yet."""
         self._finished: set[int] = set()
+        """The partitions that are read to their end."""
         self._begins: dict[int, int] = {}
-        """Where the partitions without a position are trimmed."""
+        """For trimmed partitions that have no position yet: the first offset that is left."""
         self._unread: deque[Entry] = deque()
+        """Decoded records that the caller has not got yet."""
         self._read_to: dict[int, int] = {}
-        """The position after `_unread`."""
+        """The position that the partition of `_unread` gets once the caller has all those records."""
         self._is_outdated = False
+        """Whether a split or a merge has added partitions that `_log` may lack."""
         self._lock = Mutex()
         self.positions: dict[int, int] = {} if isinstance(start, str) else dict(start)
         """For each partition that has begun: the offset after the last record that the caller has got."""
@@ -81,6 +86,7 @@ class Consumer(Closing):
             self._log = self._admin.log(log)
             for number in (*self.positions, *(self._chosen or ())):
                 partition_of(self._log, number)
+            # The present ends are needed to start there, to stop there, or to check the given positions.
             ends = {} if follow and start == "earliest" else self._present_ends()
         except BaseException:
             self._admin.close()
@@ -88,6 +94,7 @@ class Consumer(Closing):
         if start == "latest":
             self.positions |= ends
         self._ends = None if follow else ends
+        """The offset at which reading stops in each partition; None if the consumer follows the log."""
 
     def _present_ends(self) -> dict[int, int]:
         """Return the current end of each partition that is read. Raises `LogError` for a position beyond it."""
@@ -155,6 +162,7 @@ class Consumer(Closing):
                 are_parents_read = unfinished_ids.isdisjoint(self._log.partitions[number].parents)
                 if are_parents_read and number not in self._reads:
                     self._read_next(number)
+            # If decoded records are left, the caller can take those at once, so wait for nothing.
             reads = [] if self._unread else list(self._reads.values())
         wait(reads, min(wait_s, threading.TIMEOUT_MAX), FIRST_COMPLETED)
 

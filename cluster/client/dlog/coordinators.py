@@ -60,7 +60,9 @@ class SharedMark:
         self._key = b"%s%d" % (_MARKS, number)
         item = client.get(self._key).item
         self._value = item.value if item else None
+        """The stored value as it was last seen, for the next compare-and-set."""
         self.reserved = int(self._value or 0)
+        """The mark as a number: ids may use the times below it."""
 
     def raise_to(self, value: int) -> None:
         """Store `value` as the new mark, by compare-and-set.
@@ -127,13 +129,16 @@ class Ids(Closing):
 
     def __init__(self, client: Client) -> None:
         """`client` is `Admin.map`."""
+        # Fail early if the process has too few free file descriptors for a connection.
         if reason := shortage(1):
             raise DefiniteError(reason)
         self._client = client
         self._context = zmq.Context()
         self._sockets: dict[int, Socket] = {}
+        """By coordinator number."""
         close_if_forgotten(self, self._context, self._sockets.values())
         self._checked_at = -float("inf")
+        """When the list of coordinators was last read."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -172,6 +177,7 @@ class Ids(Closing):
             socket = self._context.socket(zmq.REQ)
             self._sockets[number] = socket
             socket.linger = 0
+            # A send waits for a connection, so a dead coordinator fails after the short send timeout.
             socket.immediate = 1
             socket.sndtimeo = ANSWER_MS // 10
             socket.rcvtimeo = ANSWER_MS

@@ -88,25 +88,32 @@ class GroupConsumer(Closing):
             text = f"start must be 'earliest' or 'latest', not {start!r}; reading from the earliest"
             logging.getLogger(__name__).warning("warning: %s", text)
         self.generation = 0
+        """The number of the group's generation, as this member last saw it."""
         self.partitions: list[int] = []
-        """The share of this member in that generation."""
+        """The numbers of the partitions that this member reads in that generation: its share."""
         self._group = group
         self._start = start
         self._session_s = session_s
+        """The time to live of this member's lease: `_given_session_s`, plus a margin on emulated hardware."""
         self._given_session_s = session_s
         self._follow = follow
         self._is_share_final = False
+        """Whether this member is alone, or members that died before it joined have had time to lose their leases."""
         self._consumer: Consumer | None = None
         self._committed: Mapping[int, Offset] = {}
+        """The offsets of this member's last commit, by partition id."""
         self._members = Generation()
+        """The members of the generation with the number `generation`."""
         self._polled_in: tuple[int, Generation] | None = None
         """The generation of the first record that the caller has got and not committed."""
         self._lease = contextlib.ExitStack()
         self._name = ""
+        """This member's random name in the group; empty until it has joined."""
         self._check_at = 0.0
+        """When `poll` next checks the group for a new generation."""
         self._joined_at = 0.0
         self._news: dict[tuple[bytes, bytes], Future[bool]] = {}
-        """By range of keys: done when it has changed, or when the wait for that has failed."""
+        """The watches on the group and the catalog, by key range. Each is done after a change, or if it fails."""
         self._admin = Admin(endpoints, timeout)
         try:
             self._log = self._admin.log(log)
@@ -143,8 +150,10 @@ class GroupConsumer(Closing):
             # Check the group periodically, and whenever a watch in `_news` reports a change.
             if monotonic() >= self._check_at or any(map(Future.done, self._news.values())):
                 self._check()
+            # Wait until the deadline or the next check, but only so long that a change is noticed soon.
             pause = max(0, min(POLL_S, min(deadline, self._check_at) - monotonic()))
             if self._consumer is None or self._consumer.has_ended:
+                # There is nothing to read, so only a change of the group or the log can bring records.
                 wait(self._news.values(), pause, FIRST_COMPLETED)
             elif entries := self._poll(self._consumer, pause):
                 # Remember the generation of the first uncommitted record. A commit must fail if that one is over.
@@ -224,19 +233,22 @@ class GroupConsumer(Closing):
         """Follow the group's newest generation: take this member's share, resume reading, and plan the next check."""
         began = monotonic()
         self._check_at = 0.0
+        # Start the watches before reading the group, so that no later change is missed.
         self._await_news()
         number, members, log, sharing = self._agree()
         # The first partition has another id if the log was removed and created again.
         is_new_log = log.partitions[0].id != self._log.partitions[0].id
         if is_new_log or (number, members) != (self.generation, self._members):
             self._stop_reading()
-            # Deal out the families in turn to the members that read this log.
+            # Deal out the families in turn to the members that read this log (`sharing`). The second of three members
+            # gets the families 1, 4, 7, and so on.
             share = families(log)[sharing.index(self._name) :: len(sharing)]
             self.partitions = sorted(partition for family in share for partition in family)
             self._log = log
             self.generation = number
             self._members = members
-        # Another member may be dead. That shows only when its lease has ended.
+        # Another member may be dead, which shows only when its lease ends. So unless we are alone, our share may
+        # still grow until one lease time after we joined, plus a second of margin.
         self._is_share_final = len(sharing) == 1 or began > self._joined_at + self._session_s + 1
         if self._consumer is None and self.partitions:
             self._consumer = self._resume()
@@ -316,11 +328,13 @@ class GroupConsumer(Closing):
         """
         admin = self._admin
         log = self._log
+        # The group stores offsets by partition id, but a consumer takes them by partition number.
         numbers = {log.partitions[number].id: number for number in self.partitions}
         found = admin.session.run(admin.transactions.stable_offsets, self._group, numbers)
         if found is None:
             return None
         start = {number: found[id_].offset for id_, number in numbers.items() if id_ in found}
+        # The partitions of those of our families in which the group has not committed any offset.
         never_read = [
             number
             for family in families(log)

@@ -64,7 +64,7 @@ _NOBODY: Final = msgspec.json.encode(Generation())
 
 
 class Progress(NamedTuple):
-    """Offsets that a group wants to commit, by the ids of the partitions."""
+    """How far a consumer group has read: the offsets that it wants to commit, by the ids of the partitions."""
 
     group: str
     generation: int | None
@@ -143,7 +143,8 @@ class Groups:
         """
         put = Put(key_of(group, "generation"), msgspec.json.encode(following))
         steps: list[Step] = [put, Delete(REBALANCES + group.encode()), *more]
-        # A `Progress` without offsets only supplies the condition on the generation.
+        # No offsets are committed here. The empty `Progress` only supplies its `guards`, the condition that
+        # generation `number` is still the newest. `change` returns 0 if that fails.
         return await self._map.change(Progress(group, number, {}).guards, steps) > 0
 
     async def force_rebalance(self, group: str, *more: Step) -> int:
@@ -152,14 +153,18 @@ class Groups:
         If there are members, the same write also applies the steps `more`. The rebalance has happened when
         `generation` returns a higher number.
         """
+        # This is a retry loop: a write below fails if the generation has changed since it was read.
         while members := await self.members(group):
             number, generation = await self.generation(group)
+            # The member named KAFKA stands for all of Kafka's clients in the group.
             if KAFKA in members:
                 # Kafka's clients may commit until all have joined again. So only ask their coordinator to
                 # end the generation.
                 put = Put(REBALANCES + group.encode(), b"%d" % number)
+                # The empty `Progress` only supplies the condition that generation `number` is still the newest.
                 if await self._map.change(Progress(group, number, {}).guards, [put, *more]):
                     return number
+            # Otherwise store the same members again. That raises the generation's number, so they all join again.
             elif await self.advance(group, number, generation, *more):
                 return number
         return 0
@@ -213,6 +218,7 @@ class Groups:
         found = {}
         ids = [partition.id for partition in log.partitions]
         for group, offsets in (await self.all_offsets()).items():
+            # A group reads the log if it has an offset in one of its partitions, or a member that reads it.
             if offsets.keys() & ids or log.name in (await self.members(group)).values():
                 found[group] = [
                     offsets[partition_id].offset if partition_id in offsets else 0
@@ -229,7 +235,8 @@ class Groups:
         revision = await self._map.revision()
         # `bounds` alternates between the start and the end of the key ranges to check.
         bounds = [_GROUPS]
-        # Every transaction creates a staged key, so these are left out.
+        # Every transaction with offsets creates a staged key, which must not fail the conditions. So cut these
+        # prefixes out of the range. Each cut adds a condition, and a write can have only OPERATIONS_MAX of them.
         staged = sorted(key_of(group, "staged/") for group in await self.names())
         for prefix in staged[: OPERATIONS_MAX // 2]:
             bounds += prefix, prefix_end(prefix)
@@ -253,6 +260,7 @@ class Groups:
                 new = old._replace(leader_epoch=epoch)
                 group_offsets[partition] = new
                 key = key_of(group, f"offsets/{partition}")
+                # If the group has committed another offset meanwhile, leave that one alone.
                 same = Compare(key, "value", "=", old.encode())
                 await self._map.change([same], [Put(key, new.encode())])
 
@@ -273,6 +281,7 @@ class Groups:
                 report.now.released,
             )
             if offset > end:
+                # With None as the generation, the commit does not depend on the group's members.
                 progress = Progress(group, None, {partition: Offset(end)})
                 if not await self.force_rebalance(group, *progress.puts):
                     # The group has no members, so `force_rebalance` has written nothing.

@@ -54,6 +54,7 @@ class _Delivery:
 
     def __init__(self, deadline: int, partition: int | None) -> None:
         self.done: LoopFuture[Chunk] = LoopFuture()
+        """The writer sets this when every record of the chunk has a position or an error."""
         self.chunk = Chunk([], [], deadline, self.done.set, partition, is_divisible=True)
         self.size = 0
 
@@ -125,7 +126,7 @@ class Producer(Closing):
         """
         check_number("buffer_bytes", buffer_bytes)
         self.acknowledged = 0
-        """How many records."""
+        """How many records the log has acknowledged."""
         self._admin = Admin(endpoints, timeout)
         try:
             catalog = self._admin.catalog()
@@ -140,9 +141,13 @@ class Producer(Closing):
             self._admin.session.router, spec, secrets.randbits(62) if idempotent else 0
         )
         self._room = buffer_bytes
+        """How many more unacknowledged bytes fit into the buffer. One large call can make it negative."""
         self._changed = threading.Condition()
+        """Guards the buffer and the deliveries, and wakes the callers that wait for room."""
         self._gathering: dict[int | None, _Delivery] = {}
+        """The deliveries that still take records, by partition. None is for records that are routed by key."""
         self._pending: set[_Delivery] = set()
+        """All unfinished deliveries."""
         self._errors: dict[ClientError, None] = {}
         """The first errors that no receipt has shown."""
 
@@ -189,9 +194,12 @@ class Producer(Closing):
                 delivery = self._delivery_for(sizes[start], partition)
                 # Take the records that fit into the delivery, but at least one.
                 room = BATCH_BYTES - delivery.size
+                # `bisect_right` finds the first total that is too large, so the index before it is the last that
+                # fits.
                 stop = max(start + 1, bisect_right(ends, ends[start] + room) - 1)
                 chunk = delivery.chunk
                 size = ends[stop] - ends[start]
+                # Note for the receipt where these records will be in the chunk.
                 parts.append((delivery, slice(len(chunk.sizes), len(chunk.sizes) + stop - start)))
                 # Keep the writer from cutting a chunk in which several records come from one call.
                 if stop - start > 1:
@@ -260,6 +268,7 @@ class Producer(Closing):
                         self.acknowledged += len(places)
                     elif len(self._errors) < _ERRORS_MAX:
                         self._errors[outcome] = None
+                # Receipts keep the delivery alive, but need only its outcomes.
                 delivery.chunk.records = []
                 self._pending.discard(delivery)
                 self._room += delivery.size
@@ -271,6 +280,7 @@ class Producer(Closing):
         An indefinite error is preferred, because the caller must know that a record may have been written.
         """
         with self._changed:
+            # False sorts before True, so the indefinite errors come first.
             errors = sorted(self._errors, key=lambda error: isinstance(error, DefiniteError))
             self._errors.clear()
         if errors:
@@ -348,6 +358,7 @@ def _sizes_of(records: list[Record]) -> list[int]:
         except (ValueError, OverflowError) as error:
             raise TypeError(f"invalid record: {error}") from None
         sizes.append(RECORD_OVERHEAD_BYTES + len(packed))
+    # The sizes include the overhead, which does not count towards the limit of a record.
     if max(sizes, default=0) > RECORD_BYTES_MAX + RECORD_OVERHEAD_BYTES:
         raise LogError(
             f"a record can have at most {RECORD_BYTES_MAX:,} bytes; this one has about {max(sizes):,}"

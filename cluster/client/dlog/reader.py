@@ -87,14 +87,15 @@ class _Ahead:
     def __init__(self, *, committed: bool, markers: bool) -> None:
         self.batches: deque[Found] = deque()
         self.epochs: dict[int, Epoch] = {}
-        """Those of the batches, by their numbers."""
+        """The epochs that contain these batches, by epoch number."""
         self._committed = committed
         self._markers = markers
         self._open: dict[int, list[Head]] = {}
         """By producer: the batches of the transaction whose end was not seen yet."""
         self._undecided: set[int] = set()
+        """The first offset of each undecided batch."""
         self._skipped: set[int] = set()
-        """These two have the first offsets of batches."""
+        """The first offset of each skipped batch."""
 
     @property
     def is_ready(self) -> bool:
@@ -115,6 +116,7 @@ class _Ahead:
             origin = found.head.origin
             if origin.marker and not self._markers:
                 self._skipped.add(head.offset)
+            # Outcomes matter only to a reader of committed records, and only for batches of transactions.
             if not (self._committed and origin.transaction):
                 continue
             earlier = self._open.get(origin.producer, [])
@@ -183,16 +185,19 @@ class Reader:
         self._number = number
         self._id = log.partitions[number].id
         self._copies = log.replication.r
+        """The read quorum: on how many nodes a batch must be found before it is read."""
         self._committed = transactions is not None
         self._markers = markers
         self._ahead = _Ahead(committed=self._committed, markers=markers)
-        # It starts wide, because no heartbeat waits behind a first fetch that is too large.
+        # The window limits the bytes of one fetch. It adapts so that a fetch queues for about a second at most, and
+        # never shrinks below 16 KiB. It starts wide, because no heartbeat waits behind a fetch that is too large.
         self._window = Window(16 * KIB, SECOND, copies.READ_BYTES)
         self._fetch_ns = 0
+        """How long the last fetch took."""
         self._last_read: tuple[Epoch, int] | None = None
-        """An epoch, and an offset that the reader has read in it."""
+        """The epoch and the offset of the last fetched record, to notice if that record vanishes."""
         self._trusted: tuple[int, int] | None = None
-        """The identity of a later epoch that is known to follow `_last_read`."""
+        """The identity of a later epoch, in which the reader has already checked that this record still exists."""
 
     async def read(self, deadline: int) -> list[Batch]:
         """Return the next batches, or [] if none arrives soon or all are skipped.
@@ -204,6 +209,7 @@ class Reader:
         timeouts = growing_timeouts(500 * MS)
         while True:
             timeout = next(timeouts)
+            # Why this attempt has failed, for the error message; empty while all is well.
             trouble = ""
             if not self._ahead.is_ready and not await self._has_news(deadline):
                 return []
@@ -212,6 +218,7 @@ class Reader:
             if not trouble:
                 wanted = self._ahead.wanted()
                 batches = await self._fetch(wanted, timeout, deadline) if wanted else []
+                # This is progress: some batches have arrived, or the next ones are all skipped.
                 if batches or not wanted:
                     self.offset = self._ahead.drop(len(batches), self.offset)
                     if batches:
@@ -225,6 +232,7 @@ class Reader:
                 raise NoQuorumDefiniteError(
                     f"partition {self._number}, offset {self.offset}: {trouble}"
                 )
+            # Pause briefly before the retry. The pause grows with the timeout, from about 16 ms.
             await self._loop.sleep(timeout // 32)
 
     async def _fetch(self, wanted: list[Found], timeout: int, deadline: int) -> list[Batch]:
@@ -236,6 +244,7 @@ class Reader:
         began = self._loop.now
         running_sizes = list(accumulate(found.head.size for found in wanted))
         count = max(1, sum(size <= window.size for size in running_sizes))
+        # LATE_NS is what the largest batch needs on the slowest link. Scale it to the size of this fetch.
         slowest_ns = LATE_NS * running_sizes[count - 1] // PAYLOAD_BYTES_MAX
         # Extend the timeout by twice the duration of the last fetch, but by no more than these bytes need on
         # the slowest link, and not beyond the deadline.
@@ -244,6 +253,7 @@ class Reader:
         self._fetch_ns = self._loop.now - began
         if batches:
             size = running_sizes[len(batches) - 1]
+            # Only one fetch runs at a time, so the bytes that arrived are also all that were under way.
             window.measure(size, size, self._fetch_ns, self._loop.now)
         else:
             window.restart()
@@ -260,6 +270,7 @@ class Reader:
         Update `has_ended`. If an open transaction blocks the reader, try to end it, in case its producer has died.
         """
         place = await self._locate(self.offset, deadline, committed=self._committed)
+        # `oldest` is the oldest open transaction, and `stable` is the offset at which it begins.
         if self._transactions and place.oldest and self.offset >= place.stable:
             await self._transactions.settle(self._id, place.oldest)
             return False
@@ -307,6 +318,7 @@ class Reader:
             return
         epoch, offset = self._last_read
         found = place.epoch
+        # Nothing to check: this is the record's own epoch, or one that has passed the check before.
         if found.identity in (epoch.identity, self._trusted):
             return
         while True:
@@ -342,6 +354,7 @@ class Reader:
         next batch, move past the gap and raise `GapError`.
         """
         start = self._ahead.batches[-1].end if self._ahead.batches else self.offset
+        # `self.place` describes the reader's own offset. A search further ahead may be in another epoch.
         place = self.place if start == self.offset else await self._locate(start, deadline)
         assert place is not None
         if start == place.released:
@@ -351,6 +364,7 @@ class Reader:
         assert epoch is not None, "every released offset is in an epoch"
         span = Describe(self._id, epoch.number, start, epoch.limit(place.released))
         nodes = {*place.members, *self._router.nodes()}
+        # A cluster that has shrunk cannot have more copies than members.
         needed = min(self._copies, len(place.members))
         # `stretch` lists the batches that were found and the gaps between them, in the order of their offsets.
         stretch, answered = await copies.survey(self._loop, nodes, span, timeout, needed)

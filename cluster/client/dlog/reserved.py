@@ -73,6 +73,7 @@ class Guard:
         """Refuse to remove a log that belongs to a view, unless the view has already lost one of its logs."""
         if may_be_reserved(log.name, {other.name for other in catalog.logs}):
             view = self._owner(log)
+            # A log is identified by the id of its first partition. Refuse only if all logs in `view.ids` still exist.
             if view and {other.partitions[0].id for other in catalog.logs}.issuperset(view.ids):
                 raise _refusal(log, view, "it cannot be removed alone")
 

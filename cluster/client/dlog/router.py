@@ -26,7 +26,9 @@ class Router:
     def __init__(self, loop: Loop, nodes: Callable[[], Collection[int]]) -> None:
         self.loop = loop
         self.nodes = nodes
+        """Returns the cluster's current nodes."""
         self.sequencers: dict[int, int] = {}
+        """By partition id: the node that is believed to be its sequencer."""
         self.reached: dict[int, int] = {}
         """An offset that each partition has reached."""
 
@@ -69,6 +71,8 @@ class Router:
                     if not isinstance(reply, Place) or reply.sequencer:
                         self.sequencers[partition] = node
                     return reply
+                # "Silent", "unreachable" and "not the sequencer" never replace an earlier failure, which may say
+                # more.
                 if best_failure is None or reply.problem not in _SAYS_LITTLE:
                     best_failure = reply
                 self.failed(partition, node, reply)
@@ -90,4 +94,5 @@ class Router:
 def _is_decided(replies: Replies) -> bool:
     """Tell whether one reply is a success or a final refusal, so that further replies would change nothing."""
     failures = only(Failed, replies).values()
+    # With fewer failures than replies, at least one reply is a success.
     return len(failures) < len(replies) or any(failure.problem in FINAL for failure in failures)

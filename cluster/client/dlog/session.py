@@ -55,10 +55,13 @@ class Session:
         self._loop = Loop(self._send)
         self.router = Router(self._loop, self._connections.sockets.keys)
         self._inbox: deque[Coroutine[Any, Any, None]] = deque()
+        """Submitted coroutines that the session's thread has not started yet."""
         self._futures: set[Future[Any]] = set()
+        """The futures of all unfinished work, so that closing can fail them."""
         self._lock = Mutex()
         self._closed = False
         self._pid = os.getpid()
+        """To notice a fork, after which the child has no session thread."""
         self._thread = threading.Thread(target=self._run, name="raftdeck-dlog", daemon=True)
         self._thread.start()
 
@@ -70,6 +73,7 @@ class Session:
         if is_finalizing():
             raise DefiniteError(EXITING)
         future: Future[T] = Future()
+        # A future that is marked as running cannot be cancelled.
         future.set_running_or_notify_cancel()
 
         async def run() -> None:
@@ -140,6 +144,7 @@ class Session:
         finally:
             with self._lock:
                 self._closed = True
+            # Close the coroutines that never started, or Python would warn that they were not awaited.
             for task in self._inbox:
                 task.close()
             self._loop.cancel()

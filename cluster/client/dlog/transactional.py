@@ -69,10 +69,15 @@ class TransactionalProducer(Closing):
         self._admin = Admin(endpoints, timeout)
         self._run = self._admin.session.run
         self._transactions = self._admin.transactions.owned_by(secrets.token_hex(8))
+        """The coordinator. Its random owner name tells this producer apart from others with the same `name`."""
         self._producers: dict[str, Producer] = {}
+        """By the name of their log."""
         self._number = 0
+        """The number of the open transaction, or 0."""
         self._sent = 0
+        """How many records were given to `_producers`. A commit needs as many acknowledgements."""
         self._has_failed = False
+        """Whether the last transaction has failed, so that the next one needs a new epoch."""
         try:
             self._holder = self._run(self._transactions.start, name, self._expire_ms)
         except BaseException:
@@ -100,6 +105,7 @@ class TransactionalProducer(Closing):
         try:
             self._begin()
             yield
+            # These partitions have confirmed that they still have the transaction's records.
             confirmed = self._prepare(consumer, began_s)
         except BaseException:
             if self._number:
@@ -187,6 +193,8 @@ class TransactionalProducer(Closing):
                 raise
             if sum(producer.acknowledged for producer in self._producers.values()) != self._sent:
                 raise AbortedError("a record of the transaction has failed")
+            # By partition id, the offset of the last batch. It stays empty if the transaction is too young for the
+            # check.
             written: dict[int, int] = {}
             if monotonic() - began_s >= RESTART_S_MIN:
                 for producer in self._producers.values():
@@ -209,6 +217,7 @@ class TransactionalProducer(Closing):
         `added` and `group` are the partitions and the consumer group that `_prepare` has stored in the transaction.
         If a restore has removed them, the transaction is aborted instead.
         """
+        # `list` takes a copy, because the writer's thread may still add to the set.
         used = [
             partition
             for producer in self._producers.values()

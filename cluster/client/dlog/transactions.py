@@ -105,6 +105,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         That is its timeout. With `sweep_ms`, the moment of expiry is rounded up to a multiple of that time.
         """
         timeout_at_ms = self.began_ms + self.timeout_ms
+        # In Python, -t % n is the distance from t up to the next multiple of n: -23 % 10 is 7.
         until_sweep_ms = -timeout_at_ms % self.sweep_ms if self.sweep_ms else 0
         return self.timeout_ms + until_sweep_ms
 
@@ -119,6 +120,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         Its number jumps ahead to the clock, so that a restored cluster does not use a number again.
         """
         number = max(self.number + 1, now_ms)
+        # Count the numbers that the jump leaves out, so that `count` stays correct. From 5 to 9, these are three.
         skipped = self.skipped + number - self.number - 1
         return replace(
             self, number=number, skipped=skipped, phase="open", outcome="", began_ms=now_ms
@@ -177,7 +179,7 @@ class Transactions:
         self._first_seen: dict[int, tuple[int, int]] = {}
         """By producer: an open transaction that began in our future, and when we first saw it (monotonic ns)."""
         self._written: dict[bytes, _Stored] = {}
-        """By key, the oldest first. Somebody else may have replaced them since."""
+        """The states that this coordinator wrote, by key, the oldest first. Others may have replaced them since."""
         self._marking: set[int] = set()
         """The producers whose `end` has returned, and whose markers are on their way."""
 
@@ -257,11 +259,15 @@ class Transactions:
             revision, old = await self._load(producer)
             if old.name not in ("", name):
                 raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
+            # A returning holder must have the current epoch, or the one that a timeout left `resumable`. It must also
+            # still be the id's owner.
             if epoch and (epoch not in (old.epoch, old.resumable) or self._has_other_owner(old)):
                 raise _fenced(name, epoch, old)
+            # The epoch jumps ahead to the clock, so that a restored cluster is unlikely to repeat one.
             next_epoch = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
             new = replace(old, name=name, epoch=next_epoch, resumable=epoch, timeout_ms=timeout_ms)
             new = replace(new, owner=self._owner, sweep_ms=sweep_ms)
+            # Store the new state, and abort the open transaction if there is one. After a conflict, try again.
             if await self._decide(producer, revision, new, "abort"):
                 return Holder(producer, new.epoch)
 
@@ -290,6 +296,7 @@ class Transactions:
         """
         added = set(partitions)
         while True:
+            # Use the remembered state if possible. If it is outdated, the write below fails, and the loop reads it.
             revision, state = self._recall(holder, number) or await self._load_for_holder(holder)
             state.expect(number)
             if state.phase == "ending":
@@ -325,6 +332,7 @@ class Transactions:
         """
         group = progress.group
         offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
+        # A group without offsets counts as one, because the decision also needs a step for each group.
         if sum(max(1, len(staged)) for staged in offsets.values()) > OFFSETS_MAX:
             raise LogError(f"a transaction can commit at most {OFFSETS_MAX} offsets")
         # This key tells the group's consumers that an open transaction may still change these offsets.
@@ -447,6 +455,8 @@ class Transactions:
         """
         group = progress.group
         is_committed = False
+        # Visit each producer whose open transaction has offsets in these partitions. The inner loop retries
+        # conflicts.
         for producer in await Groups(self._map).stagers(group, progress.offsets):
             while True:
                 revision, state = await self._load(producer)
@@ -512,12 +522,14 @@ class Transactions:
         If the producer's clock is ahead of ours, the transaction seems to begin in the future. Its age then counts
         from when this coordinator first saw it.
         """
+        # Remove the note. It is put back below if it is still needed.
         number, seen = self._first_seen.pop(producer, (0, 0))
         if state.phase != "open":
             return False
         age_ms = self._map.wall_ms() - state.began_ms
         now = self._map.loop.now
-        # Either this transaction is already being timed by our own clock, or it must be from here on.
+        # Time the transaction by our own clock if we already do so (`number` is its number, and `seen` is when we
+        # first saw it), or if it seems to begin in the future.
         if number == state.number or age_ms < 0:
             seen = seen if number == state.number else now
             self._first_seen[producer] = state.number, seen
@@ -554,6 +566,7 @@ class Transactions:
             raise _fenced(state.name, holder.epoch, state)
         if holder.epoch == state.epoch:
             return revision, state
+        # A timeout has raised the epoch, and no other producer has taken the id.
         if holder.epoch == state.resumable:
             raise AbortedError(f"the transaction took longer than {state.timeout_ms / 1000:g} s")
         raise _fenced(state.name, holder.epoch, state)
@@ -568,7 +581,8 @@ class Transactions:
         if known is None or known.state.epoch != holder.epoch or self._has_other_owner(known.state):
             return None
         state = known.state
-        # The coordinator of a group adds the offsets, so such a state has probably changed.
+        # Read the key in three cases. A state with offsets has probably changed, because the group's coordinator adds
+        # to them. An `ending` one may have been finished since. Or the caller expects another transaction.
         if state.offsets or state.phase == "ending" or not state.is_at(number):
             return None
         return None if self._has_expired(holder.producer, state) else (known.revision, state)
@@ -594,7 +608,8 @@ class Transactions:
         encoded = msgspec.json.encode(state)
         unchanged = [Compare(key, "mod_revision", "=", revision)]
         known = self._written.pop(key, None)
-        if known and known.revision == revision:  # a restore may have given out this revision again
+        # A restore may have given out this revision again, for another state. So compare the value too, if it is known.
+        if known and known.revision == revision:
             unchanged.append(Compare(key, "value", "=", known.encoded))
         revision = await self._map.change([*unchanged, *guards], [Put(key, encoded), *steps])
         if revision:
@@ -629,6 +644,7 @@ class Transactions:
             finally:
                 self._marking.discard(producer)
 
+        # `revision` is 0 if the write has failed. Without partitions, `finish` has no markers to wait for.
         if revision and state.phase == "ending":
             if waits or not state.partitions:
                 await finish()

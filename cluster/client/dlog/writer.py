@@ -115,19 +115,22 @@ class LogWriter:
         self.log = log
         self.producer = producer
         self.epoch = 0
-        """See `Origin`. Set it before the first record."""
+        """The producer's epoch; a higher one makes sequencers refuse the lower ones. Set it before the first record."""
         self.transaction = 0
-        """See `Origin`. Set it while no record is in flight."""
+        """The number of the open transaction, or 0. Set it while no record is in flight."""
         self.used: set[int] = set()
         """The ids of the partitions to which it has sent a batch. The owner may clear it."""
         self.written: dict[int, int] = {}
         """By partition id, the offset of the newest acknowledged batch. The owner may clear it."""
         self._pipelines: dict[int, _Pipeline] = {}
         self._turns = count(producer)
+        """Chooses the partition for records without a key. It starts at the producer's id, so producers differ."""
         self._held: list[_Piece] | None = None
         """After a split or a merge, new records wait here until the old pipelines are empty."""
         self._returned: list[_Piece] = []
+        """Records that closed partitions could not write, until they are routed to the successors."""
         self.idle = Signal()
+        """Fires whenever a pipeline has become empty."""
 
     def write(self, chunk: Chunk) -> None:
         """Send a chunk's records after all earlier ones.
@@ -164,6 +167,7 @@ class LogWriter:
             if key is None:
                 number = round_robin
             else:
+                # The key belongs to the last partition whose lowest hash is not above the key's hash.
                 _, number = ranges[bisect_right(lows, crc32c(key)) - 1]
             places_by_partition.setdefault(number, []).append(place)
         for number, places in places_by_partition.items():
@@ -221,10 +225,15 @@ class _Pipeline:
         self._number = number
         self._id = writer.log.partitions[number].id
         self._origin = Origin(writer.producer, writer.epoch)
+        """The producer, epoch and sequence number of the next batch, by which the sequencer recognises duplicates."""
         self._waiting: deque[_Piece] = deque()
+        """Records that are not in a batch yet."""
         self._batches: deque[_Batch] = deque()
+        """The batches that were sent and are not acknowledged, the oldest first."""
         self._changed = Signal()
+        """Wakes the sending coroutine when records or an answer arrive, or when a delay ends."""
         self._is_slow = False
+        """Whether the latest answer took longer than `SLOW_NS`."""
         self._fastest_ns = 0
         """The shortest time of an answer so far."""
         self._next_at = 0
@@ -258,7 +267,8 @@ class _Pipeline:
                 failure = place if isinstance(place, Failed) else None
             elif failure := await self._stream(node, next(timeouts)):
                 self._router.failed(self._id, node, failure)
-                if failed_batch is not self._batches[0]:  # progress resets the backoff
+                # If another batch has failed than last time, there was progress, so start again with short waits.
+                if failed_batch is not self._batches[0]:
                     timeouts = growing_timeouts(SECOND)
                     backoff = MS
                     failed_batch = self._batches[0]
@@ -313,6 +323,7 @@ class _Pipeline:
         latency_ns = self._loop.now - batch.made_ns + 1  # never 0, which means "not measured"
         self._fastest_ns = min(latency_ns, self._fastest_ns or latency_ns)
         self._is_slow = latency_ns > SLOW_NS
+        # Answers are fast again, so the next batch need not be delayed.
         if not self._is_slow:
             self._next_at = 0
         for piece in batch.pieces:
@@ -342,7 +353,9 @@ class _Pipeline:
         Both parts stay at the front of the queue. Return the places of the first part.
         """
         chunk, places = self._waiting.popleft()
+        # Find the first record at which the running total reaches `size`. Adding 1 includes that record.
         cut = 1 + bisect_left([*accumulate(map(chunk.sizes.__getitem__, places))], size)
+        # `extendleft` reverses its items, so the second part is given first.
         self._waiting.extendleft(
             _Piece(chunk, part) for part in (places[cut:], places[:cut]) if part
         )
@@ -356,6 +369,7 @@ class _Pipeline:
         target_bytes = self._share_bytes() if self._is_slow else BATCH_BYTES
         while self._waiting and size < target_bytes:
             chunk, places = self._waiting[0]
+            # For a smaller batch, take only as much of the piece as is needed, if its chunk may be divided.
             if chunk.is_divisible and target_bytes < BATCH_BYTES:
                 places = self._cut_first(target_bytes - size)
             # A piece that is a whole chunk can use the chunk's lists directly, which is faster.
@@ -366,6 +380,7 @@ class _Pipeline:
             pieces.append(self._waiting.popleft())
             records += chunk.records if is_whole else map(chunk.records.__getitem__, places)
         payload = pack(records)
+        # The sequence number counts records, so the next batch's is higher by this batch's records. It wraps to 0.
         origin = replace(self._origin, transaction=self._writer.transaction)
         self._origin = replace(origin, sequence=(origin.sequence + len(records)) % SEQUENCES)
         self._writer.used.add(self._id)
@@ -401,6 +416,7 @@ class _Pipeline:
         retry. If the sequencer has lost track of this producer's sequence numbers, start again in a new epoch where
         that is safe. Otherwise fail them all.
         """
+        # A refusal can carry a newer description of the log.
         if failure.log is not None and failure.log.partitions[self._number].closed:
             self._leave_closed_partition(failure, failure.log)
             return
@@ -412,6 +428,8 @@ class _Pipeline:
                 await batch.answer
         unfinished = self._take_all()
         any_in_doubt = any(in_doubt for _, in_doubt in unfinished)
+        # A new epoch is safe only if no batch may be in the log, because the sequencer would not recognise its
+        # duplicate. In a transaction, only the coordinator can give a new epoch.
         if is_forgotten and not self._writer.transaction and not any_in_doubt:
             self._waiting += (piece for piece, _ in unfinished)  # send them again, in the new epoch
             return
@@ -423,7 +441,8 @@ class _Pipeline:
         left = self._take_all()
         for piece, in_doubt in left:
             if piece.chunk.partition is not None:
-                # With a producer id, the ended partition would have recognised the batch.
+                # With a producer id, the closed partition would have acknowledged the retry of a batch that it had
+                # stored. So its refusal leaves a doubt only if there is no producer id.
                 is_unknown = in_doubt and not self._writer.producer
                 piece.end(error_of(failure, self._number, in_doubt=is_unknown))
         keyed = [piece for piece, _ in left if piece.chunk.partition is None]

@@ -64,10 +64,13 @@ class Timestamps:
         self.source = source
         self._on_switch = on_switch
         self.marks_reads = source in ("max-ts", "hlc")
+        """Whether a read records its timestamp in the key, so that later writers commit above it."""
         self._follows = source == "hlc"
+        """Whether this client's clock jumps ahead to the timestamps that it sees in keys."""
         self._map = shared
         self._skew_ms = skew_ms
         self._seen_ms = 0
+        """The time to which the clock has jumped. New timestamps are not below it."""
         self._ids = Snowflake(worker, _NoMark(), lambda: max(shared.wall_ms(), self._seen_ms))
 
     def is_far_ahead(self, timestamp: int, of: int) -> bool:
@@ -93,6 +96,7 @@ class Timestamps:
             self._follows = True
             self.marks_reads = True
         if self._follows:
+            # One millisecond more puts our next timestamp above it, whatever its worker number and counter are.
             self._seen_ms = max(self._seen_ms, _time_ms(timestamp) + 1)
 
     async def take(self) -> int:

@@ -125,9 +125,13 @@ class Transaction:
         self._id = number
         self._ttl_ms = ttl_ms
         self._prefix = f"/percolator/{timestamps.source}/".encode()
+        """Each source of timestamps has its own rows, because their timestamps cannot be compared."""
         self._start = 0
+        """The start timestamp, which defines the snapshot."""
         self._reads = 0
+        """How many calls of `get` have begun to read a row. The snapshot may move only during the first."""
         self._writes: dict[bytes, bytes | None] = {}
+        """The values to write at the commit. None deletes the key."""
 
     async def begin(self) -> None:
         """Choose the snapshot."""
@@ -153,11 +157,12 @@ class Transaction:
         self._reads = self._reads + 1
         while True:
             item, row = await self._load(key)
-            # The newest version comes from a clock that is far ahead. `_load` has moved our clock past it, so on the
-            # first read, take a new snapshot that includes it.
+            # If the newest version comes from a clock that is far ahead, `_load` has moved our clock past it. Take a
+            # new snapshot that includes that version, but only on the first read: other reads rely on the old one.
             if self._reads == 1 and self._timestamps.is_far_ahead(row.newest, self._start):
                 start = await self._timestamps.take()
-                if self._reads == 1:  # nothing else was read, so the snapshot may still move
+                # Check again: another `get` may have begun during the await.
+                if self._reads == 1:
                     self._start = start
                 continue
             if row.lock is not None and row.lock.start < self._start:
@@ -170,6 +175,8 @@ class Transaction:
             if not must_mark or await self._swap(key, item, replace(row, read=self._start)):
                 break
         visible = [version for version in row.versions if version.commit < self._start]
+        # `_prewrite` keeps only the newest KEPT - 1 versions, to leave room for its own. So a row with that many may
+        # have dropped the version that this snapshot needs. With fewer, the key did not exist yet.
         if not visible and len(row.versions) >= KEPT - 1:
             raise AbortedError(
                 f"the snapshot is too old: {key!r} has changed too often since it was taken"
@@ -195,6 +202,7 @@ class Transaction:
                 self._prewrite(key, lock(key)) for key in (primary, *others)
             )
             now = await self._timestamps.take()
+            # The central counter only rises, unless a restore from a backup has set it back.
             if self._timestamps.source == "central" and now <= self._start:
                 raise AbortedError("the cluster was restored since the transaction began")
             # Do not commit into the snapshot of anyone who has already read one of these keys.
@@ -234,8 +242,9 @@ class Transaction:
                 raise AbortedError(f"another transaction has written {key!r} since this one began")
             if self._start <= row.floor or (self._start, self._id) in row.rollbacks:
                 raise AbortedError("another transaction has rolled it back")
-            # The oldest versions are dropped below. A version of a primary is the only proof of its
-            # commit, so first commit the other locks of that transaction.
+            # Keep only the newest KEPT - 1 versions, so that the row has KEPT after our commit. A version of a
+            # primary is the only proof of its commit. So before dropping one, commit the other locks of its
+            # transaction.
             for old in row.versions[: 1 - KEPT]:
                 for other in old.others:
                     await self._unlock(other, old.transaction, old.commit)
@@ -251,12 +260,15 @@ class Transaction:
         """
         other = lock.transaction
 
+        # If the lock has expired, write a rollback record into the primary row. Otherwise only read that row.
         has_expired = self._map.wall_ms() >= lock.expires_ms or await self._outwait(key, lock)
         primary = await self._update(
             lock.primary, lambda row: row.rolled_back(other, lock.start) if has_expired else row
         )
+        # The transaction is decided if its primary row has its version or its rollback record.
         is_decided = primary.commit_of(other) or (lock.start, other) in primary.rollbacks
-        if not (has_expired or is_decided):  # also if its primary is not locked yet
+        # Otherwise it may still commit, even if the primary has no lock yet: all keys are locked in parallel.
+        if not (has_expired or is_decided):
             return False
         await self._unlock(key, other, primary.commit_of(other))
         return True
@@ -269,6 +281,7 @@ class Transaction:
         """
         loop = self._map.loop
         ttl_ms = lock.ttl_ms or self._ttl_ms
+        # `expires_ms - ttl_ms` is when the lock was made, by its owner's clock.
         if lock.expires_ms - ttl_ms <= self._map.wall_ms() + AHEAD_MS_MAX:
             return False
         deadline = loop.now + ttl_ms * MS
