@@ -50,12 +50,13 @@ def pattern_of(path: str) -> str:
 
 
 class PointLog:
-    """Any thread. Two threads may list the same point twice, which does no harm."""
+    """The file that lists crash points. Any thread; two threads may list the same point twice, which does no harm."""
 
     def __init__(self, path: str, node: int) -> None:
         self._descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         self._node = node
         self._listed_ms: dict[tuple[str, str], int] = {}
+        """When each pair of an operation and a file pattern was last listed, in Unix milliseconds."""
 
     def see(self, point: str, path: str) -> None:
         """Append a line for a disk operation on `path` that is about to happen. `point` is like "wal.rename.before".

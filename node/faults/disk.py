@@ -165,12 +165,15 @@ class DiskFaults:
         """While a power cut waits for its moment: ends the process if this is the one. Any thread."""
         self._cache = WriteBackFilesystem(disk) if config.power_loss else None
         self._board = FaultBoard(time.monotonic_ns, _end, lambda text: say(f"disk fault: {text}"))
+        """The active faults. It gets a clock, a function that kills the process, and one that prints a line."""
         self._board.delay_syncs(config.sync_delay_us)
         self._board.emulate(config.hardware.disk(config.node))
         self.emulated = self._board.emulated
         self.filesystem = FaultFilesystem(self._cache or disk, self._board)
+        # A test that searches for crash points names a file, in which the node lists its disk operations.
         if path := config.entry_options.get(crash_points.OPTION):
             self._board.observe(crash_points.PointLog(str(path), config.node).see)
+        # The supervisor leaves this file if a fault must be active from the node's first disk operation on.
         with contextlib.suppress(FileNotFoundError):
             waiting = config.run_dir / FROM_START.format(config.node)
             self._set(decode_fault(msgspec.json.decode(waiting.read_bytes())).standing())
@@ -249,6 +252,7 @@ class DiskFaults:
         """
         cache = self._cache
         assert cache is not None, "checked"
+        # A `Stream` yields reproducible random numbers. Nodes that get the same request each derive their own seed.
         seed = Stream(request.number("seed", 0), "node", self._config.node).bits()
         is_buffered = log is not None and log.policy.commit == "buffered"
         moments: tuple[Moment, ...] = ("mid-write",) if is_buffered else get_args(Moment)
@@ -271,6 +275,7 @@ class DiskFaults:
                     f" names were in memory; {kept}"
                 )
 
+        # The cache calls `cut_power` during each write and sync. The timer calls it if the disk stays idle.
         cache.on_moment = self.cut_power = cut_power
         idle = threading.Timer(POWER_CUT_DELAY_S_MAX, cut_power, [None])
         idle.daemon = True
@@ -288,6 +293,7 @@ class DiskFaults:
         stats, seed = log.stats(), request.number("seed", 0)
         # A position in the log has the segment number in its upper 32 bits, and the byte offset in the lower 32.
         segment = request.number("segment", stats.durable >> 32)
+        # In the newest durable segment, choose among the durable bytes. In any other, among all bytes.
         end = stats.durable & 0xFFFF_FFFF if segment == stats.durable >> 32 else log.segment_bytes
         if not segment or not end:
             raise FaultError("disk flip: the log has no durable data yet")

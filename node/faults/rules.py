@@ -66,6 +66,7 @@ class Rule:
 
     def is_on(self, now: int) -> bool:
         """Tell whether a link's rule applies at this time."""
+        # A rule with `every_ns` alternates: it is on in the even periods since its start, and off in the odd ones.
         is_pause = self.every_ns and (now - self.from_ns) // self.every_ns % 2
         return self.from_ns <= now < self.until_ns and not is_pause
 
@@ -79,6 +80,7 @@ class Rule:
         if self.effect == "jump":
             return self.by_ns if passed else 0
         if self.effect == "drift":
+            # `rate` is the clock's speed in percent. At 110, it gains a tenth of the time that has passed.
             return passed * (self.rate - 100) // 100
         # A strobe stops the clock, and lets it jump to the true time at the end of each period.
         return -(passed % self.every_ns) if now < self.until_ns else 0
@@ -174,10 +176,13 @@ class FaultRules:
         """By fault: messages that it affected, or readings of the clock that it changed."""
         self._node = node
         self._cuts: list[Rule] = []
+        """The cuts of the whole cluster, including those of other nodes' links (`is_cut`)."""
         self._gains: dict[int, int] = {}
+        """For each clock fault, the ns by which it had moved the clock at the last reading."""
         self.read_ns = 0
         """The last reading of a clock that has a fault."""
         self._draws: dict[int, Stream] = {}
+        """The random numbers of each fault in the current rules. So a fault that is missing here has ended."""
         self._queues = defaultdict[tuple[int, int], Device](Device)
         """By fault and peer, for the faults that keep messages in order."""
 
@@ -210,6 +215,7 @@ class FaultRules:
         self._draws = draws
         self.has_faults = bool(draws)
         self._gains = {rule.fault: self._gains.get(rule.fault, 0) for rule in self.clock_rules}
+        # Drop the queues of the faults that have ended. A key is a fault and a peer.
         for key in [key for key in self._queues if key[0] not in draws]:
             del self._queues[key]
         ended = [fault for fault in self.hits if fault not in draws]
@@ -245,6 +251,7 @@ class FaultRules:
                 self._gains[rule.fault] += change
                 self.offset_ns += change
                 self._count(rule)
+        # Never return less than the last reading. If that holds the clock still, the offset absorbs the difference.
         self.read_ns = max(self.read_ns, now + self.offset_ns)
         self.offset_ns = self.read_ns - now
         return self.read_ns
@@ -263,6 +270,7 @@ class FaultRules:
             if not rule.applies_to(kind, now):
                 continue
             draws = self._draws[rule.fault]
+            # A rule hits only `odds` percent of the messages.
             if draws.below(100) >= rule.odds:
                 continue
             if not copies and rule.effect != "cut":
@@ -294,6 +302,7 @@ class FaultRules:
 
         The caller drops the message if there are any.
         """
+        # No fault has delayed this message, and cuts drop only those that were delayed by one.
         if not transit.waits:
             return set()
         now = self.true_ns()

@@ -164,6 +164,7 @@ class AdminVerbs:
             clock_offset_ns=self._fault_rules.offset_ns,
         )
         channels = (self._transport, self._clients, self.channel)
+        # The groups' times are on Raft's clock, which also counts suspensions and clock faults.
         raft_now = self._on_raft_clock(now)
         status = snapshot(source, self._node, self._store, channels, now=raft_now)
         nic = self._transport.nic
@@ -219,6 +220,7 @@ class AdminVerbs:
         learners = _voters(args, "members", "learners") if args.get("learners") else ()
         if not set(voters).isdisjoint(learners):
             raise AdminError("members: a node cannot be both a voter and a learner")
+        # The service is the distributed log, if the node runs one.
         if self._node.service is not None:
             self._node.service.note_leaving(leaving[:NODES_MAX])
         down = _numbers(args.get("down", []), "members: a list of node numbers")
@@ -267,6 +269,7 @@ class AdminVerbs:
         # The latest snapshot is up to date, so the compactor must first be told to disregard it.
         if again and group.snapshot_index == group.applied and not compactor.writes(number):
             compactor.take_again(number)
+        # `hurry` asks for a snapshot now, without waiting until the log has grown enough.
         if again or group.snapshot_index < index:
             compactor.hurry(number)
         return {
@@ -283,6 +286,7 @@ class AdminVerbs:
         The replicas keep ledgers so that their states can be compared. Return the term and the index of the entry.
         """
         group = self._node.groups.get(args.get("group", -1))
+        # A leader that is transferring its leadership takes no new entries.
         if group is None or group.core.role is not Role.LEADER or group.core.hands_over:
             raise AdminError("ledger: this node does not lead that group")
         group.start_ledger(self._clock.now_ns())

@@ -33,6 +33,8 @@ class DiskFullRecovery:
     ) -> None:
         self._node, self._log, self._dlog, self._engines = node, log, dlog, engines
         self._shrink_at = self._restart_at = 0
+        """When to rewrite an engine, and when to restart, if the disk is still full by then. 0 before the first
+        check."""
         self.needs_restart = False
 
     def check(self, now: int) -> None:
@@ -56,6 +58,8 @@ class DiskFullRecovery:
             self._shrink_at = now + SHRINK_NS
             for number, engine in enumerate(self._engines):
                 group = node.groups[GroupId(number)]
+                # Skip a group that is loading a snapshot. `shrink` compares the files with the size of the live data,
+                # and returns whether it has rewritten the engine.
                 if not group.is_loading and engine.shrink(group.machine.snapshot_bytes):
                     self._shrink_at = now  # one engine per call, so that turns run in between
                     break

@@ -57,6 +57,7 @@ class Drain:
         Emulated `hardware` lengthens both, because the uncommitted entries must first pass its slow devices.
         """
         self._node = node
+        # The longest known round trip to a peer. A transfer needs a few of them.
         trip_ns = max(
             (node.detector.round_trip(peer, now) or 0 for peer in node.detector.peers), default=0
         )
@@ -87,6 +88,7 @@ class Drain:
         for number, group in self._node.groups.items():
             if group.core.role is Role.LEADER:
                 self._led[number] = group
+                # `_hand_over` starts or continues the transfer, and returns when that last made progress.
                 self._moved_at = max(self._moved_at, _hand_over(group, alive, now))
         return not any(self._needs_leader(group, alive) for group in self._led.values())
 

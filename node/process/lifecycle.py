@@ -46,6 +46,7 @@ class NodeProcess:
         An error of the log or of a storage engine is raised to the caller.
         """
         recovered = self._start.recovered
+        # `number` is 0 for a new log, and a clean stop seals the log. The policy "buffered" means that syncs are off.
         was_stopped_uncleanly = recovered.number > 0 and not recovered.sealed
         if was_stopped_uncleanly and self.config.wal.commit == "buffered":
             self._await_all_voters()
@@ -61,6 +62,7 @@ class NodeProcess:
         except LostCommitError as error:
             self._restart_without_lost_writes(error)
         except EngineError as error:
+            # Mark the engines as failed, so that the next start does not trust their files.
             for engine in self._storage.engines:
                 engine.fail()
             text = f"{error}; check the disk. The next start rebuilds the engine"
@@ -86,6 +88,7 @@ class NodeProcess:
         elect a leader that lacks them, although a node that is still starting has them.
         """
         parts = self._parts
+        # A cluster that is slowed down for viewers delays every message, so the wait grows by the same factor.
         pace = SLOW_PACE if parts.transport.faulty.latency_ns else 1
         # The other nodes need about as long as this one to read their logs.
         wait_ns = ASK_ALL_NS * pace + self._start.recovery_ns

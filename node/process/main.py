@@ -90,16 +90,19 @@ def main(
         if NO_ASSERTIONS:
             raise StartError(NodeExit.USAGE, NO_ASSERTIONS)
         parsed = _parse(arguments)
+        # Ask the system to end this node with its supervisor. That fails if the supervisor has died already.
         if parsed.parent_pid is not None and not die_with_parent(parsed.parent_pid):
             say(f"process {parsed.parent_pid} is not the parent process of this node: stopping")
             return NodeExit.CLEAN
         config = NodeConfig.load(parsed.config)
         disk = DiskFaults(config, make_filesystem(config))
+        # This signal frees a main thread that hangs in an injected disk stall, so that it can read a request to heal.
         signal.signal(RELEASE_SIGNAL, lambda *_: disk.filesystem.board.release())
         return run(config, parsed, disk)
     except StartError as error:
         return _fail(error.exit_code, str(error))
     except WalError as error:
+        # The first matching class in `_EXITS` decides. Any other error of the log counts as a failed log.
         codes = [code for kind, code in _EXITS.items() if isinstance(error, kind)]
         return _fail(codes[0] if codes else NodeExit.POISONED_LOG, str(error))
     except OSError as error:
@@ -117,6 +120,7 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
     """
     keep_freed_memory()
     sys.setswitchinterval(SWITCH_S)
+    # Fail now if the library for the configured compression is missing.
     require(CODECS[config.compression])
     wake, signals = Wake(), _StopSignals()
     try:
@@ -233,8 +237,10 @@ def _run_guarded(
         raise
     # The seal is a last record that tells the next start that this stop was clean.
     sealed = log.seal_and_close()
+    # Store what a simulated lying disk has only cached, and record for the next start how far the log is durable.
     disk.write_back()
     guard.close(log.durable)
+    # The seal was not written because the log has failed, which is an error, or because the disk is full.
     if not sealed:
         failure = process.log_failure()
         if isinstance(failure, PoisonedLogError):
@@ -304,6 +310,7 @@ def _await_beginning(config: NodeConfig, log: Log) -> None:
     A running node waits for free space and answers reads meanwhile. A new node has nothing to
     answer.
     """
+    # Wait in short steps, because on a full disk the write would wait for space without end.
     beginning = log.flush()
     while True:
         try:
@@ -327,6 +334,7 @@ def _starts_before(data_dir: Path) -> int:
     except FileNotFoundError:
         last = 0
     except ValueError:
+        # The file holds no number. The range check below reports that.
         last = -1
     if not 0 <= last < START_COUNT_MAX:
         raise StartError(

@@ -78,6 +78,7 @@ class PeerPort:
         release_at = self._transport.release() if self._transport.has_stages else FOREVER
         if self._node.detector.peers != sockets.peers:
             self._follow_members()
+        # Connections were opened or closed since the last turn.
         if sockets.dialers != self._dialers:
             self._watch_monitors()
         if now >= sockets.redial_at:
@@ -155,6 +156,7 @@ class AdminPort:
 
         A note about a vote is due at once, so the supervisor has it even if the node is killed right afterwards.
         """
+        # No report is scheduled, so there is nothing to send.
         if self._message_trace.next_ns == FOREVER:
             return
         if self.channel.report_notes():
@@ -190,7 +192,9 @@ class GroupsPort:
         self._store = store
         self._catch_up = catch_up
         self._awaits_disk = True
+        """What the store was last told: whether a group waits for a write, so that its end must wake the loop."""
         self._retry_at = 0
+        """When the log may next retry its writes on a full disk, on the machine's clock."""
 
     def turn(self, messages: Sequence[Message]) -> None:
         """Let the groups process `messages` and their timers. Then update the log's settings and the next deadline.
@@ -201,6 +205,7 @@ class GroupsPort:
         node = self._node
         clock = self._clock
         now = clock.begin_turn()
+        # The catch-up meter times how a node that fell behind recovers. Until `check_at`, it need not see the turns.
         if clock.turn_began_ns < self._catch_up.check_at:
             node.turn(now, messages, APPLY_SLICE_NS)
         else:

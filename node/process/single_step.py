@@ -32,6 +32,7 @@ class SingleStep:
         The clock keeps running. So each call postpones the held timers by the time since the previous call.
         """
         links = self._links
+        # No hold is running, and no rule asks for one.
         if self.held_at is None and not links.rules.holds:
             return
         links.follow_hold()
@@ -68,6 +69,7 @@ class SingleStep:
         if verb == "timeout":
             return self._time_out()
         if verb == "timer":
+            # Held timers stand still at `held_at`, so the time left counts from there.
             due = min((group.core.timer_at for group in self._held()), default=None)
             return None if due is None else max(0, due - (self.held_at or 0))
         if verb == "advance" and type(by_ns := args.get("ns")) is int:
@@ -105,6 +107,7 @@ class SingleStep:
             group.activate()
             if core.elections_started > elections_before:
                 outcome = "election"
+            # A leader's timer has expired. It has sent a heartbeat, unless it gave up its leadership.
             elif leadership_before is not None and is_due:
                 outcome = "step down" if core.leadership is None else "heartbeat"
         return outcome

@@ -132,6 +132,7 @@ class Sockets:
         config = self._config
 
         def own_descriptors() -> int:
+            # Until the first turn has set the peers, the configured voters are the estimate. The 1 is this node.
             nodes = len(self.peers.peers or config.voters) + 1
             return of_node(nodes, config.engine, config.groups)
 

@@ -30,6 +30,7 @@ class NodeStorage:
         self, config: NodeConfig, start: Start, wake: Wake, opening: contextlib.ExitStack
     ) -> None:
         """Open all storage except the Raft log, which is open in `start`. Register the cleanups with `opening`."""
+        # The store tells the guard how far the log is durable, and uses `wake` to interrupt the main loop's wait.
         self.store = WalStore(start.log, start.recovered, wake, start.guard.reached)
         self.store.emulated = start.disk.emulated
         self.snapshots = self._open_snapshots(config, start, wake, opening)
@@ -76,6 +77,7 @@ class NodeStorage:
         def verify_snapshot(group: int) -> None:
             """Read a group's newest snapshot to its end, so that damage raises an error before an engine is removed."""
             recovered = start.recovered.groups.get(group)
+            # The log no longer has the entries up to this index, so the snapshot must cover them.
             released = Index(recovered.released_index if recovered else 0)
             if snapshot := self.snapshots.newest(GroupId(group), released):
                 deque(snapshot.chunks, maxlen=0)  # reading a chunk verifies its checksum
@@ -103,7 +105,9 @@ class StorageChecks:
         self._storage = storage
         self._stop = stop
         self._upkeep = Upkeep(config, node, storage.snapshots, start.disk.filesystem)
+        """Replaces deleted snapshots, finds deleted socket files, and reports stalls."""
         self._disk_full = DiskFullRecovery(node, storage.store.log, storage.dlog, storage.engines)
+        """Frees space, or asks for a restart, if the disk stays full."""
         self._engine_writes = EngineWrites(storage.engines, start.disk.emulated)
 
     def run(self, now: int) -> None:

@@ -69,6 +69,7 @@ class Tuner:
         """Apply the initial configuration. Settings that have their defaults need no action."""
         self._follow_network()
         self._use_policy()
+        # `_of_cores` returns the settings that concern the Raft groups. Each is empty, 0 or False by default.
         if self.config.slow or any(_of_cores(self.config)):
             self._configure_cores()
         if self.config.kept_bytes:
@@ -95,6 +96,7 @@ class Tuner:
         config = self.config
         tempo = cast("Tempo", config.tempo or ("slow" if config.slow else "fast"))
         fast, slow = config.timers_at(slow=False), config.timers_at(slow=True)
+        # Timers that the user has set replace the configured ones, and the slow tempo's are derived from them.
         if config.tuned_timers:
             fast = Timers(*config.tuned_timers)
             slow = fast.slowed()
@@ -140,6 +142,7 @@ class Tuner:
         try:
             policy = policy_from(args["wal"]) if "wal" in args else self.config.wal
             config = replace(self.config, **{**args, "wal": policy})
+            # Refuse a compression whose library is missing.
             require(CODECS[config.compression])
             if policy != self.config.wal:
                 flushes = [x.change_policy(policy) for x in (self.log, self.dlog.log) if x]
@@ -151,6 +154,7 @@ class Tuner:
         before = self.config
         self.config = config
         self.dlog.policy = policy
+        # `_of_cores` returns the settings that concern the Raft groups, such as their timers.
         if _of_cores(config) != _of_cores(before):
             self._configure_cores()
         if config.kept_bytes != before.kept_bytes:
@@ -163,6 +167,7 @@ class Tuner:
         if self.disk is not None:
             self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
             self.disk.filesystem.board.emulate(config.hardware.disk(config.node))
+        # "buffered" means that syncs are off, so there is nothing to wait for.
         return policy.commit == "buffered" or self._has_synced()
 
     def _has_synced(self) -> bool:

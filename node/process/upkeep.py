@@ -23,7 +23,7 @@ _TELL_NS: Final = 1_000_000_000
 
 
 class Upkeep:
-    """Main thread, between turns."""
+    """The routine checks of a running node. Main thread, between turns."""
 
     def __init__(
         self, config: NodeConfig, node: MultiRaft, snapshots: SnapshotStore, filesystem: Filesystem
@@ -31,11 +31,17 @@ class Upkeep:
         self._config, self._node = config, node
         self._snapshots, self._filesystem = snapshots, filesystem
         self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
+        """Yields the group numbers round and round. Each check takes the next one, and looks at its snapshot."""
         self._sockets_at = 0
+        """When the socket files are next checked."""
         self._tell_at = 0
+        """The earliest time for the next line about a stall."""
         self._stalls_told = 0
+        """The number of stalls at the last line about them. Likewise, `_failed_told` counts the failed snapshots."""
         self._failed_told = 0
         self._fetch_told = ""
+        """The last printed problem with a fetched snapshot. Likewise, `_damage_told` is the last with the node's
+        own."""
         self._damage_told = ""
 
     @cached_property
@@ -81,8 +87,10 @@ class Upkeep:
                 self._filesystem.mkdirs(str(directory))
             except OSError:
                 return  # the disk is full; the next call tries again
+        # Skip the groups that this node does not run.
         number = next(number for number in self._groups_in_turn if number in self._node.groups)
         group = self._node.groups[number]
+        # All is well if the group has no snapshot yet, or if its file is still there.
         if not group.snapshot_index or self._snapshots.holds(number, group.snapshot_index):
             return
         assert self._node.compactor is not None, "a node with a snapshot has a compactor"

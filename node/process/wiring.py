@@ -46,6 +46,7 @@ def open_node(config: NodeConfig, start: Start, wake: Wake) -> NodeProcess:
     """Open the sockets and the storage, and create the groups. If a step fails, nothing stays open but the log."""
     source = _status_source(config, start)
     me = Sender(config.cluster_id_bytes, NodeId(config.node), new_incarnation(time.time_ns()))
+    # Use the cluster's common time for the timestamps that this process writes.
     cluster_time.follow(config.run_dir)
     stop = StopState(wake)
     with contextlib.ExitStack() as opening:
@@ -54,6 +55,7 @@ def open_node(config: NodeConfig, start: Start, wake: Wake) -> NodeProcess:
         storage = NodeStorage(config, start, wake, opening)
         parts = _assemble_parts(config, start, me, sockets, storage)
         checks = StorageChecks(config, start, storage, parts.node, stop)
+        # Apply the faults that are active already. So a node that restarts behind a partition stays behind it.
         parts.transport.faulty.replace(read_rules(config.run_dir))
         loop = _make_loop(parts, sockets, source, checks, stop)
         loop.admin.channel.serve_trace(parts.transport.message_trace, me.incarnation)
@@ -80,10 +82,13 @@ def _assemble_parts(
     ports = _runtime_ports(me, clock, transport, clients, storage)
     member = member_of(config, me.incarnation)
     node: MultiRaft = assemble(member, stored_groups(start.recovered), ports)
+    # The log, the transport and the groups share one tracer, which times a sample of the writes at each stage.
     node.meter.clock = time.monotonic_ns
     storage.store.tracer = node.meter.tracer
     transport.tracer = node.meter.tracer
+    # The pacer of narrow links needs the main loop's lag, to tell a busy machine from a full link.
     transport.paced.lag_ns = lambda: node.detector.stalls.lag_p99_ns
+    # With this function, the tuner sets the delay of all messages in a slow tempo.
     delay = transport.faulty.slow_down
     return NodeParts(
         node=node,

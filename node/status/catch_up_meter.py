@@ -79,6 +79,7 @@ class _Group:
         A new leader knows the commit index only after it has committed an entry of its own term.
         """
         core = self.runtime.core
+        # Either the leader has announced a commit index beyond ours, or our last committed entry is of its term.
         is_current = self.commit > core.commit or core.log.matches(core.commit, core.term)
         return bool(core.leader) and is_current
 
@@ -92,6 +93,7 @@ class _Group:
         core = self.runtime.core
         for batch in append.batches:
             meta = batch.meta if isinstance(batch, Batch) else batch
+            # An uncommitted batch that our log lacks, or has with another term, replaces our entries from its start.
             if meta.base_index > core.commit and not core.log.matches(meta.last_index, meta.term):
                 self.own = min(self.own, meta.base_index - 1)
 
@@ -108,7 +110,9 @@ class CatchUpMeter:
         """`before_turn` is needed only from this time on, so a node in step seldom pays for it."""
         self._clock, self._path = clock, path
         self._number = self._thawed_until = 0
+        """How many catch-ups have begun, and until when the node counts as just thawed."""
         self._appended_at = self._published_at = clock()
+        """When the node last saw an Append or a reply to one, and when the meter last wrote its report to the file."""
         self._begin(self._appended_at, catch_up.STARTING)
 
     def _begin(self, now: int, phase: str) -> None:
@@ -116,14 +120,17 @@ class CatchUpMeter:
         self.is_open = True
         """Whether `after_turn` is needed."""
         self._number += 1
+        # The start of the catch-up, the time up to which the phases are charged, and the start of the current round.
         self._began_at = self._charged_at = self._round_at = now
         self._phase = phase
         self._share: float | None = None
+        # The time, the bytes and the entries of each phase, by its name.
         self._ns, self._bytes, self._entries = Counter[str](), Counter[str](), Counter[str]()
         self._groups: dict[int, _Group] = {}
         self._fetch: Fetch | None = None
         self._rounds = self._snapshots = self._fetched_bytes = self._read_bytes = 0
         self._final: ReturnSnapshot | None = None
+        """The report of a finished catch-up, once it can no longer change."""
 
     def report(self) -> ReturnSnapshot:
         """Return the report of the catch-up that is under way, or else of the last one.
@@ -182,6 +189,7 @@ class CatchUpMeter:
         phase = catch_up.LOADING_SNAPSHOT if self._groups else catch_up.READING_SNAPSHOT
         self._bytes[phase] += max(0, done - self._read_bytes)
         self._read_bytes = done
+        # At the start of the process, the end of a file leads back to the phase "starting".
         if done < size or self._groups:
             self.enter(phase, done / size)
         else:
@@ -208,6 +216,7 @@ class CatchUpMeter:
             self.report()  # called for its effect: it makes the report of the last catch-up final
             self._thawed_until = now + ABSENT_NS
         if not self.is_open and self._shows_lack(node, messages, now):
+            # A catch-up that seemed complete just after a freeze is reopened. Otherwise a new one begins.
             if self._final is None and now < self._thawed_until:
                 self.is_open, self._rounds = True, 0  # the messages so far were old ones
             else:
@@ -215,6 +224,8 @@ class CatchUpMeter:
         if any(type(x) is Append or type(x) is AppendReply for x in messages):
             self._appended_at = now
         is_alert = self.is_open or now < self._thawed_until
+        # During a catch-up or after a thaw, see every turn. Otherwise check twice in each `ABSENT_NS`, so that steady
+        # traffic renews `_appended_at` before it looks like a silence.
         self.check_at = 0 if is_alert else self._appended_at + ABSENT_NS // 2
         if self.is_open:
             self._charge()
@@ -244,8 +255,10 @@ class CatchUpMeter:
                     message.commit <= message.prev_index
                     and log.matches(message.prev_index, message.prev_term)
                 )
+                # The leader has committed more entries than this node is sure to hold.
                 if message.commit > held + slack and not is_in_step:
                     return True
+        # No message shows a lack. But a node that is fetching a snapshot is behind in any case.
         return node.snapshot_transfer is not None and node.snapshot_transfer.fetch is not None
 
     def _take(self, node: MultiRaft, messages: Sequence[Message]) -> None:
@@ -262,6 +275,7 @@ class CatchUpMeter:
                 group.named = max(group.named, (message.term, index))
                 if isinstance(message, Append):
                     group.note_conflicts(message)
+                    # The leader sends entries that fit our log, so no snapshot is needed any more.
                     if group.runtime.core.log.matches(message.prev_index, message.prev_term):
                         group.offered = 0
                 elif isinstance(message, SnapshotOffer):
@@ -275,6 +289,7 @@ class CatchUpMeter:
         # The first case that applies to any group decides: loading a snapshot, fetching one, replaying the node's own
         # WAL, waiting for an offered snapshot, and last fetching entries.
         if any(group.runtime.applied < group.runtime.snapshot_index for group in groups):
+            # `read_snapshot` updates the progress of this phase, so keep its value.
             is_begun = self._phase == catch_up.LOADING_SNAPSHOT
             self.enter(catch_up.LOADING_SNAPSHOT, self._share if is_begun else 0)
         elif fetch is not None:
@@ -316,12 +331,14 @@ class CatchUpMeter:
                 continue
             size = runtime.applier.bytes - group.bytes
             group.entries, group.bytes = runtime.applier.entries, runtime.applier.bytes
+            # The applied entries above `own` came from the leader. The others were in the node's own WAL.
             fetched = min(count, max(0, runtime.applied - group.own))
             if runtime.core.leadership is not None:  # it writes new entries itself
                 fetched = 0
             parts = {catch_up.FETCHING_ENTRIES: fetched, catch_up.REPLAYING_WAL: count - fetched}
             for phase, entries in parts.items():
                 self._entries[phase] += entries
+                # Only the total size is known, so divide it in proportion to the entries.
                 self._bytes[phase] += size * entries // count
             if self._phase not in (catch_up.FETCHING_SNAPSHOT, catch_up.LOADING_SNAPSHOT):
                 self._phase = max(parts, key=parts.__getitem__)
@@ -333,6 +350,7 @@ class CatchUpMeter:
         """
         last = self._fetch
         fetch = node.snapshot_transfer.fetch if node.snapshot_transfer else None
+        # The fetch of the previous call has ended, and its file was stored without an error.
         if last and last is not fetch and last.sink.done and last.sink.done.error is None:
             self._snapshots += 1
             self._fetched_bytes += last.size

@@ -31,8 +31,11 @@ class NewestEntries:
         """Read batches from `store`."""
         self._store = store
         self._known: dict[BatchMeta, list[str]] = {}
+        """The descriptions of the batches that the last call used, so that each batch is read only once."""
         self._last = 0
+        """The log's last index at the previous call."""
         self._burst_at: int | None = None
+        """When the log last grew by more than `ENTRIES_MAX` entries between two calls."""
 
     def words(self, core: Core, now: int) -> tuple[str, ...]:
         """Return a short description of each of the newest entries of group 0, oldest first; "" for an unknown one.
@@ -53,6 +56,7 @@ class NewestEntries:
         before, self._known = self._known, {}
         while len(words) < ENTRIES_MAX and (meta := log.batch_of(log.last_index - len(words))):
             self._known[meta] = before.get(meta) or self._read(meta)
+            # Put this batch's descriptions in front. A batch that cannot be read yet gets empty ones.
             words[:0] = self._known[meta] or [""] * min(meta.count, ENTRIES_MAX)
         return tuple(words[-ENTRIES_MAX:]) if any(words) else ()
 
@@ -73,6 +77,7 @@ class NewestEntries:
             return []
         except WalError, OSError:
             return unknown  # a status must not end the node; Raft reports damage when it needs the batch
+        # The store still has an older batch at this index, which the core has overwritten.
         if batch.meta != meta:
             return []
         # The body begins with the length of each entry, in 4 bytes each. The entries follow.

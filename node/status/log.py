@@ -60,6 +60,7 @@ def log_snapshot(
         recovery_ns=recovery_ns,
         faults=disk.standing,
         fault_bites=disk.hits,
+        # When a fault last took effect, as the node's uptime; -1 if none has.
         fault_bit_ns=-1 if disk.hit_ns < 0 else disk.hit_ns - started_ns,
         unsynced_bytes=disk.unsynced,
         policy=text_of_policy(store.log.policy),

@@ -50,6 +50,7 @@ class PutQuery(msgspec.Struct, frozen=True):
         action = action_of(entry)
         if (action.kind, action.key) != ("put", self.key):
             return False
+        # The operands of a put are its key and its value.
         return hashlib.sha256(action.operands[1]).digest() == self.value_sha256
 
 
@@ -84,7 +85,9 @@ def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Eff
     """
     core = group.core
     copies: list[Copy] = []
+    # A snapshot has replaced the entries up to `log.start.index`, so the search cannot begin before the next one.
     start = max(query.start, core.log.start.index + 1)
+    # `end` is the first index that has not been searched yet.
     end = start
     has_gap = start > query.start
     for meta in _batches(group, start):

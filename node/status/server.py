@@ -91,6 +91,7 @@ class ServerSnapshot:
         """Tell whether the real server supplies the metric `field` of `section`. Other fields hold only defaults."""
         if section == "wal":
             return "wal" in self.known and field in WAL_FIELDS
+        # Every server has an uptime, and the host measures the disk itself. A group's fields depend on the server.
         return (
             field == "uptime_ns"
             or section == "disk"

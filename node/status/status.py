@@ -52,6 +52,7 @@ class FileBytes:
 
     def __init__(self) -> None:
         self._data = self._zeros = 0
+        """The bytes of real data, and of preallocated zeros, as last reported."""
 
     def divide(self, writes: WritesSnapshot) -> WritesSnapshot:
         """Return `writes` with `prepared_bytes`: the part of `file_bytes` that is zeros, written to preallocate files.
@@ -91,6 +92,7 @@ def snapshot(
     now: int,
 ) -> NodeSnapshot:
     """Return the node's state at `now`, without its groups. `group_row` returns those."""
+    # The node's election settings are taken from group 0, which every node runs.
     detector, config = node.detector, node.groups[GroupId(0)].core.config
     transfer, compactor = node.snapshot_transfer, node.compactor
     fetch = None if transfer is None else transfer.fetch
@@ -236,6 +238,7 @@ def _lags(leader: NodeId, tenure: Tenure) -> tuple[LagSnapshot, ...]:
 
 def own_lag(node: MultiRaft, now: int) -> LagSnapshot | None:
     """Return this node's own estimate of its worst lag, or None if it has no lag to report."""
+    # `own_lags` covers the whole node, so group 0, which every node runs, serves to reach it.
     policy = node.groups[GroupId(0)].policy
     lag = policy.own_lags.worst(now)
     return _lag_snapshot(policy.core.config.node, lag) if lag.ns else None

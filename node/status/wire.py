@@ -54,6 +54,7 @@ class RowTable:
         A group is unchanged while its fingerprint stays equal. A fingerprint of None says nothing.
         """
         self.token = 0
+        """Numbers the calls of `check`. The supervisor sends back the number that it has, to get only newer rows."""
         self._key = key
         self._snapshot = snapshot
         self._rows: dict[int, _Row] = {}
@@ -64,12 +65,14 @@ class RowTable:
         rows, key_of = self._rows, self._key
         for number, group in groups.items():
             row, key = rows.get(number), key_of(group)
+            # An equal fingerprint means that the row is still right.
             if row is not None and key is not None and row.key == key:
                 continue
             values = _encoded(self._snapshot(group, now))
             if row is None or row.values != values:
                 rows[number] = _Row(values, self.token, key)
             else:
+                # The values are the same, so the row keeps its token and is not sent again.
                 row.key = key
 
     def changed_after(self, token: int) -> list[list[Any]]:

@@ -92,6 +92,7 @@ class MessageTrace:
     def __init__(self, true_ns: Callable[[], int]) -> None:
         """`true_ns` is the machine's monotonic clock, which no fault changes."""
         self.remarks = Remarks()
+        """Where the Raft cores leave their remarks, until `take_remarks` moves them into the trace."""
         self.remarks.take = self.take_remarks
         self.watched = False
         """Whether frequent messages are noted now."""
@@ -100,12 +101,15 @@ class MessageTrace:
         self.frequent_ns = FREQUENT_NS
         self._true_ns = true_ns
         self._always = False
+        """Whether frequent messages are noted even without a reader (`watch_always`)."""
         self._watched_until = 0
         self._rested_ns = 0
+        """When the pause after the last report ends. The next report is not due before then."""
         self._notes: deque[Note] = deque()
         self._reasons: dict[int, Explanation] = {}
         """By the identity of the reply, which may wait for the disk before it is sent."""
         self._number = 0
+        """The number of the last sent message that was recorded."""
 
     def watch(self, for_ns: int) -> None:
         """Record the frequent messages too, for the next `for_ns`.
@@ -154,10 +158,12 @@ class MessageTrace:
         rare = state == "held" or _is_rare(message)
         if not (rare or self.watched):
             return 0
+        # The cores' waiting remarks happened before this message, and one of them may explain it.
         self.take_remarks()
         if not self._has_room(rare=rare) and state != "held":
             return 0
         self._number += 1
+        # Only a held message gets here with a full trace. It then has a number, but no note.
         if len(self._notes) < NOTES_MAX:
             # If the message is a reply, the core may have remarked why it answered in this way.
             known = self._reasons.get(id(message))
@@ -235,6 +241,7 @@ class MessageTrace:
             remark = remarks.waiting.popleft()
             if isinstance(remark, Explanation):
                 self._reasons[id(remark.reply)] = remark
+                # Bound the memory, by forgetting the oldest explanation.
                 if len(self._reasons) > NOTES_MAX:
                     del self._reasons[next(iter(self._reasons))]
             else:
@@ -276,12 +283,14 @@ class MessageTrace:
         self._check()
         now, notes = self._true_ns(), self._notes
         taken = list(islice(notes, BATCH_MAX))
+        # The report is complete up to the first note that stays behind, or up to now if none does.
         until_ns = notes[len(taken)].at_ns if len(notes) > len(taken) else now
         if is_sent := send(Report(incarnation, until_ns, taken)):
             for _ in taken:
                 notes.popleft()
             self._rested_ns = now + len(taken) * NOTE_NS
         else:
+            # The reader is gone or its queue is full, so try again after a longer pause.
             self._rested_ns = now + 4 * FREQUENT_NS
         self.next_ns = self._rested_ns if notes or not is_sent else FOREVER
         return is_sent

@@ -116,7 +116,9 @@ class WriteTracer:
         """Replaced as a whole, because the log's thread reads it."""
         self._clock = clock
         self._received = 0
+        """When the node last read messages from its peers. A follower's new traces begin at this time."""
         self._done: list[Trace] = []
+        """The finished traces that the supervisor has not collected yet."""
 
     def take(self, stride: int, now: int) -> object:
         """Set the stride, and return the traces that have finished since the last call, as plain values.
@@ -166,6 +168,7 @@ class WriteTracer:
                 # A request with several batches may need a sync for each. Only one is this entry's own.
                 count, took_ns = syncs[0] - traced.syncs[0], syncs[1] - traced.syncs[1]
                 trace.fsync_ns = took_ns // max(1, count)
+                # The time of the other syncs counts as waiting for the disk.
                 trace.disk_free = min(now, trace.disk_free + took_ns - trace.fsync_ns)
                 trace.stored = now
 
@@ -192,6 +195,7 @@ class WriteTracer:
                         hop.is_far |= hop.was_delayed or not hop.left
                     else:
                         trace.hops[message.to] = Hop(now, has_waited=is_append and traced.sends > 0)
+            # Count the sends since the trace began. An Append that misses the first one was kept for a later turn.
             traced.sends += 1
 
     def left(self, message: Message, *, is_far: bool, was_delayed: bool = False) -> None:

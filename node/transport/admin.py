@@ -152,6 +152,7 @@ def _parts(frame: bytes, items_max: int) -> tuple[int, Any, Any]:
         rest = len(frame) - unpacker.tell()
     except (msgpack.UnpackException, ValueError, TypeError, RecursionError) as error:
         raise Malformed(f"not msgpack: {error}") from None
+    # `rest` counts the bytes after the document. A valid frame has none.
     if rest or not isinstance(document, list) or len(document) != 4 or document[0] != VERSION:
         raise Malformed("expected an array of four elements that begins with 1")
     number = document[1]
@@ -187,6 +188,7 @@ class AdminChannel:
         self._standing: _Standing | None = None
         """Only the newest one is kept, because a node has one supervisor."""
         self._turned_ns = 0
+        """When `push` was last called. Each multiple of the interval up to then has been dealt with."""
         self._message_trace: MessageTrace | None = None
         self._incarnation = 0
         self._reader = b""
@@ -243,12 +245,15 @@ class AdminChannel:
         if not last and time.monotonic_ns() < message_trace.next_ns:
             return False
         is_sent = message_trace.report(self._incarnation, self._send_report)
+        # A report holds only one batch of notes. At the end, send batches until none is left or a send fails.
         while last and is_sent and message_trace.next_ns != FOREVER:
             is_sent = message_trace.report(self._incarnation, self._send_report)
         return True
 
     def _send_report(self, report: Report) -> bool:
-        return self._send(self._reader, Reply(REPORT_NUMBER, True, msgspec.to_builtins(report)))
+        return self._send(
+            self._reader, Reply(REPORT_NUMBER, ok=True, payload=msgspec.to_builtins(report))
+        )
 
     def push(self, now: int) -> bool:
         """Answer the standing `status` request if a new multiple of its interval has passed. Return whether it did.
@@ -264,6 +269,7 @@ class AdminChannel:
         if now >= standing.lapses_ns:
             self._standing = None
             return False
+        # Round down to the newest multiple of the interval. If the previous call came after it, nothing is due.
         instant = now // standing.interval_ns * standing.interval_ns
         if instant <= before:
             return False
@@ -340,17 +346,19 @@ class AdminChannel:
     def _reply_to(self, request: Request, at_ns: int) -> Reply:
         """Run the verb of a request, and return its result or the reason for a refusal."""
         if request.has_expired:
-            return Reply(request.number, False, TOO_LATE)
+            return Reply(request.number, ok=False, payload=TOO_LATE)
         verb = self._verbs.get(request.verb)
         if verb is None:
             known = ", ".join(sorted(self._verbs))
             return Reply(
-                request.number, False, f"unknown command {request.verb!r}; choose from: {known}"
+                request.number,
+                ok=False,
+                payload=f"unknown command {request.verb!r}; choose from: {known}",
             )
         try:
-            return Reply(request.number, True, verb(request.args, at_ns))
+            return Reply(request.number, ok=True, payload=verb(request.args, at_ns))
         except AdminError as error:
-            return Reply(request.number, False, str(error))
+            return Reply(request.number, ok=False, payload=str(error))
 
 
 class NodeReply(msgspec.Struct, frozen=True):
@@ -371,6 +379,7 @@ class AdminPool:
         self._context = context
         self._dialers: dict[int, Dialer] = {}
         self._number = 0
+        """The id of the last request, to any node."""
         self.malformed = 0
         for node, endpoint in endpoints.items():
             self.add(node, endpoint)

@@ -85,6 +85,7 @@ class Admission:
             _Listener(socket, _monitor_of(context, socket, path), path, share)
             for socket, path, share in sockets
         ]
+        # `close` uses this to wake the thread, which then ends.
         self._end = Wake()
         self._thread = threading.Thread(target=self._run, name="admission", daemon=True)
         self._thread.start()
@@ -145,6 +146,7 @@ class Admission:
         """
         allowed = int(self._limit * share)
         spare = int(NODE_SPARE * share)
+        # What the process needs without clients, capped so that `NODE_SPARE` descriptors remain.
         own = min(self._own(), self._limit - NODE_SPARE)
         # Under a low limit, the process's own descriptors use up the share. Then allow some spare ones beyond them.
         if own > 0 and own + spare > allowed:
@@ -168,6 +170,7 @@ def _monitor_of(context: zmq.Context[Any], socket: Socket, path: Path) -> Socket
     socket.monitor(address, zmq.EVENT_ACCEPTED)
     monitor: Socket = context.socket(zmq.PAIR)
     monitor.setsockopt(zmq.LINGER, 0)
+    # Queue as few events as possible: libzmq stops accepting while the queue is full, until the thread catches up.
     monitor.setsockopt(zmq.RCVHWM, 1)
     monitor.connect(address)
     return monitor

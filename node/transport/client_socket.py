@@ -38,6 +38,7 @@ class ClientSocket:
         self._router = router
         self._mark_used = mark_used
         self._put_back: list[ClientMessage] = []
+        """Requests that were still in the emulated NIC's wrapper when the NIC was switched off."""
 
     def receive(self) -> Sequence[ClientMessage]:
         """Return the messages that `put_back` has kept, and then the new ones, up to the limits of one turn.
@@ -50,6 +51,7 @@ class ClientSocket:
         if inbox.has_more:
             self._mark_used()
         self.due_ns = FOREVER
+        # `clients` holds only the clients with queued replies.
         if self.unsent.clients:
             self.send_unsent()
         if not self._put_back:
@@ -61,6 +63,7 @@ class ClientSocket:
     def put_back(self, messages: Sequence[ClientMessage]) -> None:
         """Make the next `receive` return these messages before any newer ones."""
         self._put_back += messages
+        # NEVER lies in the past, so the main loop calls `receive` without waiting.
         self.due_ns = NEVER
 
     def send(self, replies: Sequence[AddressedReply]) -> list[bytes]:
@@ -157,6 +160,7 @@ class MeteredClientSocket:
         if transfer_ns(size, rate) < _SLOW_REPLY_NS:
             return False
         waiting = self._nic.sent.waiting(client)
+        # The last part of a reply is its result. Equal results count as copies, whatever their headers say.
         results = (reply.parts[-1] for reply in waiting if isinstance(reply, _ReplyInNic))
         try:
             return bytes(parts[-1]) in results and isinstance(decode_reply(parts), ReadReply)

@@ -77,8 +77,10 @@ class FaultyLinks:
         self._is_paced = is_paced
         self._held = HeldMessages[_Frame]()
         self.queue: list[_Queued] = []
+        """The frames that a fault or the latency delays, as a heap with the one that is due first on top."""
         self._queued_bytes = 0
         self._order = count()
+        """Numbers the queued frames, so that those with the same due time leave in the order of their arrival."""
 
     @property
     def next_ns(self) -> int:
@@ -111,6 +113,7 @@ class FaultyLinks:
             if queued.latency_ns > latency_ns:
                 at_ns = queued.at_ns - queued.latency_ns + latency_ns
                 self.queue[place] = queued._replace(at_ns=at_ns, latency_ns=latency_ns)
+        # The due times have changed. Sorting restores the heap, because a sorted list is a valid heap.
         self.queue.sort()
         self.release()
 
@@ -121,6 +124,7 @@ class FaultyLinks:
             if queued.faults:
                 at_ns = self.rules.leaves_at(queued.transit) + queued.latency_ns
                 self.queue[place] = queued._replace(at_ns=at_ns)
+        # Sorting restores the heap after the change of the due times.
         self.queue.sort()
         self.follow_hold()
 
@@ -188,12 +192,14 @@ class FaultyLinks:
                 return "a client's request never arrives twice"
             if not self._held.has_room(label.size):
                 return _TOO_MANY
+            # Without a number, the copy is recorded as a new message, and gets a number of its own.
             self._hold(frame._replace(number=0), duplicate=True)
             return ""
         self._held.remove(number)
         if verb == "drop":
             self.message_trace.update(number, "dropped", "by hand")
         else:
+            # The verb is "deliver". The frame skips the latency, but the faults of its link still apply.
             self._route(frame._replace(is_delivered=True), 0)
         return ""
 
@@ -285,7 +291,9 @@ def with_flipped_bit(parts: Sequence[Buffer], bit: int) -> list[Buffer]:
     for number, part in enumerate(parts):
         if 0 <= bit < 8 * len(part):
             copy = bytearray(part)
+            # The bit lies in this part: in byte `bit // 8`, at position `bit % 8`.
             copy[bit // 8] ^= 1 << bit % 8
             changed[number] = bytes(copy)
+        # Make `bit` relative to the start of the next part. It is negative once the bit has been flipped.
         bit -= 8 * len(part)
     return changed

@@ -31,6 +31,8 @@ class HandedOver:
         """As of the last `refresh`."""
         self._router = router
         self._replies: dict[bytes, deque[tuple[zmq.MessageTracker, int]]] = {}
+        """For each client, its large replies in ZeroMQ, oldest first: a tracker that tells when it is done, and its
+        size."""
         # The first tracked frame starts pyzmq's thread for such frames. Later, clients may have taken the
         # descriptors that it needs, and libzmq would abort the process.
         zmq.Frame(b"", copy=False, track=True)

@@ -86,8 +86,11 @@ class MeteredLinks:
         self._waiting: dict[_Key, deque[int]] = {}
         """For each bulk frame in either direction, from when on it is late."""
         self._slow_until: dict[_Key, int] = {}
+        """For each flow that was found slow, here or by the peer, until when it counts as slow."""
         self._terms: dict[int, int] = {}
+        """For each group, the highest term of the Appends that this node has sent."""
         self._notice_ns = 0
+        """When the next notices to the peers are due."""
 
     def release(self) -> int:
         """Deliver the messages that have passed the NIC, including those of clients. Return when to call this again.
@@ -112,6 +115,7 @@ class MeteredLinks:
         That is so if its oldest frame in our NIC is late, or if it was recently found slow at either end. The latency
         of a long distance does not count, or steady traffic would suppress all timeouts.
         """
+        # A `Flow` is a pair of a message type and a group.
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
         now = self._nic.clock()
         late_from = self._waiting.get(key)
@@ -155,6 +159,7 @@ class MeteredLinks:
                 self._follow_term(message)
         frame = _Frame(key, channel, parts, self._leave, sum(map(len, parts)))
         distance_ns = nic.hardware.one_way_ns(nic.node, peer)
+        # The time for the distance is expected, so only the wait beyond it can make the frame late.
         if is_queued := nic.send((peer, channel), frame.size, frame, distance_ns):
             self._begin(key, nic.clock() + distance_ns)
         return is_queued
@@ -164,6 +169,7 @@ class MeteredLinks:
 
         A notice marks the flows that it lists as slow. A frame goes through our NIC, and then appears in `arrived`.
         """
+        # Part 0 is the empty marker, part 1 the stamp, and the rest is the content.
         peer, kind, group, took_ns = STAMP.unpack(stamped[1])
         parts = stamped[2:]
         now = self._nic.clock()
@@ -178,12 +184,14 @@ class MeteredLinks:
             frame = _Frame(_Key(peer, kind, group), channel, parts, self._arrive)
             self._begin(frame.key, now)
             if not self._nic.receive((peer, channel), sum(map(len, parts)), frame, took_ns=took_ns):
+                # The NIC is full and has dropped the frame, so undo `_begin`.
                 self._end(frame.key)
 
     def _follow_term(self, append: Append) -> None:
         """If an Append begins a new term, drop its group's older Appends from the NIC. Receivers would refuse them."""
         if self._terms.setdefault(append.group, append.term) < append.term:
             self._terms[append.group] = append.term
+            # `key[1:]` is the message type and the group, so this matches the Appends to every peer.
             self._discard(self._nic.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
 
     def _discard(self, wire: SharedWire[Delivery], matches: Callable[[_Key], bool]) -> None:
@@ -200,6 +208,7 @@ class MeteredLinks:
         if self._rules.has_faults and self._is_cut_to(frame.key):
             return
         stamp = STAMP.pack(self._nic.node, kind, group, took_ns)
+        # The empty first part tells the receiver that a header, here the stamp, comes before the frame's own parts.
         self._send(frame.channel, peer, [b"", stamp, *frame.parts])
 
     def _arrive(self, frame: _Frame, _took_ns: int) -> None:
@@ -234,12 +243,14 @@ class MeteredLinks:
         if len(self._slow_until) >= _FLOWS_MAX:
             self._slow_until.clear()
         distance_ns = self._nic.hardware.one_way_ns(self._nic.node, key.peer)
+        # The next notice leaves after `_NOTICE_NS`, and travels for `distance_ns`. `SILENCE_NS` is the margin.
         self._slow_until[key] = now + _NOTICE_NS + SILENCE_NS + distance_ns
 
     def _send_notices(self, now: int) -> None:
         """Tell each peer which of its flows have a late frame in our NIC, so that it does not repeat them."""
         slow: dict[NodeId, list[bytes]] = {}
         for key, late_ns in self._waiting.items():
+            # The first element belongs to the flow's oldest frame, and is the time from which that frame is late.
             if late_ns[0] < now:
                 self._note_slow(key, now)
                 slow.setdefault(key.peer, []).append(_FLOW.pack(key.kind, key.group))

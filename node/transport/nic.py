@@ -25,7 +25,7 @@ Delivery = Callable[[int], object]
 
 
 class EmulatedNic:
-    """Both directions. Callers go around it unless it `is_used`."""
+    """Delays messages in both directions by their size and distance. Callers go around it unless it `is_used`."""
 
     def __init__(self, node: int, clock: Callable[[], int]) -> None:
         self.node = node
@@ -33,6 +33,7 @@ class EmulatedNic:
         self.hardware = Hardware()
         self.is_used = False
         self.sent = SharedWire[Delivery]()
+        """The outgoing direction: a queue in which all connections share the bandwidth. `received` is the other one."""
         self.received = SharedWire[Delivery]()
 
     @property
@@ -90,11 +91,13 @@ class EmulatedNic:
 
         This blocks for at most about the longest one-way latency plus `_LINGER_NS`.
         """
+        # Half of the longest round trip is the longest one-way latency.
         distance_ns = max(self.hardware.round_trips.values(), default=0) // 2
         deadline = self.clock() + distance_ns + _LINGER_NS
         while (due_ns := self.sent.next_ns) <= deadline:
             time.sleep(max(0, due_ns - self.clock()) / 1e9)
             _deliver(self.sent, self.clock())
+            # Give ZeroMQ's thread time to write the frames, before the caller closes the sockets.
             time.sleep(_SOCKET_S)
 
     def added_to(self, use: HardwareUse | None) -> HardwareUse:

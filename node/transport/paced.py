@@ -117,14 +117,18 @@ class PacedLinks:
         self._rules = rules
         self._send = send
         self._out: dict[int, _Outgoing] = {}
+        """For each peer, the pacer that sends to it, and the pieces that a bandwidth fault delays."""
         self._in: dict[int, _Incoming] = {}
+        """For each peer, its incomplete frames, and when each of its flows last had a late piece."""
         self._crc = crc32c(me.cluster_id)
+        """Each header's CRC continues from this value, so a header from another cluster fails its check."""
 
     @property
     def next_ns(self) -> int:
         """When `release` must next run, on the machine's clock: to send a delayed piece, or to ask for a receipt."""
         due = FOREVER
         for link in self._out.values():
+            # While a bandwidth fault delays pieces, the oldest one is due next. Otherwise the pacer decides.
             own = self._rules.leaves_at(link.wire[0][0]) if link.wire else link.pacer.next_ns
             due = min(due, own)
         return due
@@ -209,6 +213,7 @@ class PacedLinks:
                 transit, kind, channel, parts = link.wire.popleft()
                 if not self._rules.late_cuts(peer, kind, transit):
                     self._send(channel, NodeId(peer), parts)
+            # While a fault still delays pieces here, do not let the pacer ask for their receipts.
             if not link.wire:
                 link.pacer.pump(now)
             is_idle = not link.wire and link.pacer.next_ns == FOREVER
@@ -228,6 +233,7 @@ class PacedLinks:
         kind, group = piece.flow
         place = group, piece.start, piece.size
         header = Header(self._me.node, piece.number, _TYPE_NUMBERS[kind], piece.is_late, *place)
+        # A piece that only asks for a receipt has no content. The empty first part marks the frame as wrapped.
         content = memoryview(piece.content or b"")[piece.start : piece.end]
         return self._cross("data", peer, kind, [b"", self._packed(header), content])
 
@@ -257,6 +263,7 @@ class PacedLinks:
         if len(parts) not in (2, 3) or len(parts[1]) != HEADER_BYTES:
             raise WireError("neither a piece nor a receipt")
         header = Header(*_FIELDS.unpack_from(parts[1], _CRC_BYTES))
+        # Encoding the fields again computes their CRC, so this comparison checks it.
         has_right_crc = self._packed(header) == parts[1]
         is_piece = len(parts) == 3
         if not has_right_crc or (is_piece and header.kind not in MESSAGE_TYPES):
@@ -273,9 +280,11 @@ class PacedLinks:
         is_receipt = len(parts) == 2
         if is_receipt:
             if peer in self._out:
+                # A slow main loop at either end delays receipts. The pacer must not take that for a full link.
                 lag_ns = max(header.lag_ms * MS, min(self.lag_ns(), _OWN_LAG_NS_MAX))
                 self._out[peer].pacer.confirm(header.number, now, lag_ns)
             return ()
+        # The receipt repeats the piece's number, and reports our loop lag, capped at a second.
         receipt = Header(self._me.node, header.number, lag_ms=min(self.lag_ns(), SECOND) // MS)
         self._send("control", peer, [b"", self._packed(receipt)])
         if not header.size:  # the piece only asks for a receipt
@@ -285,6 +294,7 @@ class PacedLinks:
         if link is None or link.size > _JOINING_BYTES_MAX or len(link.late_at) > _FLOWS_MAX:
             link = _Incoming()  # forgets the incomplete frames; their senders repeat them
             self._in[peer] = link
+        # Remember when this flow last had a late piece, for `is_crossing`.
         link.late_at[flow] = now if header.is_late else link.late_at.get(flow, NEVER)
         frame = link.join(flow, header, parts[2])
         try:

@@ -73,6 +73,7 @@ class Window:
         self.foreign_ns = 0
         """The part of a round trip that the windows of other links may cause."""
         self._shrunk_at = NEVER
+        """When a long round trip last made the window shrink."""
 
     def restart(self) -> None:
         """Begin again with the smallest size."""
@@ -99,6 +100,7 @@ class Window:
         if waited_ns > self.queue_ns:
             # One stall of a process delays many receipts. They arrive together, and count once.
             if now - self._shrunk_at >= self.queue_ns // 4:
+                # Shrink to `fitting`, but by at most half in one step, and never below the minimum.
                 self.size = max(min(self.size, fitting), self.size // 2, self.size_min)
                 self._shrunk_at = now
             return
@@ -156,20 +158,29 @@ class Pacer[T]:
         self._send = send
         self._siblings = siblings
         self._waited_ns = 0
+        """The part of the last round trip that was spent in a queue. The other links' pacers read it."""
         self._numbers = count(first_number)
         self._window = Window(KIB, QUEUE_NS)
         self._flows: dict[Flow, deque[_Waiting[T]]] = {}
         """In the order of their turns."""
         self._sent: deque[_Sent] = deque()
+        """The pieces whose receipts have not arrived, oldest first. `_under_way` is the sum of their lengths."""
         self._late_at: dict[Flow, int] = {}
+        """When each flow last had a piece that had waited long, or whose receipt took long."""
         self._waiting_bytes = 0
         self._under_way = 0
         self._passed_bytes = 0
+        """The bytes that `lets_pass` has let through whole since `_period_at`."""
         self._moved_at = NEVER
+        """When the last receipt arrived, or when the wait for one began on an idle link."""
         self._halved_at = NEVER
+        """When the window was last measured or halved. It decays from then on (`lets_pass`)."""
         self._period_at = NEVER
+        """When `lets_pass` began its current period, which lasts one round trip."""
         self._silence_ns = SILENCE_NS
+        """How long the link may go without a receipt before it counts as stopped."""
         self._carried = 0.0
+        """The confirmed bytes as of `_carried_at`, in a sum in which older bytes count less (`carried`)."""
         self._carried_at = NEVER
 
     @property
@@ -181,6 +192,8 @@ class Pacer[T]:
         if not self._sent:
             return FOREVER
         last = max(self._sent[-1].at, self._moved_at)
+        # `last - _moved_at` is how long the link was silent before the last piece. Waiting that long again doubles the
+        # silence.
         return last + min(max(self._silence_ns, last - self._moved_at), 8 * self._silence_ns)
 
     def holds(self, flow: Flow) -> bool:
@@ -210,6 +223,7 @@ class Pacer[T]:
 
     def carried(self, now: int) -> float:
         """Return the bytes that the link has carried lately. They count half after a second."""
+        # The exponent is minus the age in seconds, so the value halves with each second.
         return self._carried * math.exp2(min(0, self._carried_at - now) / SECOND)
 
     def lets_pass(self, size: int, now: int) -> bool:
@@ -225,6 +239,7 @@ class Pacer[T]:
         if halvings := (now - self._halved_at) // _HALF_LIFE_NS:
             window.size = max(window.size >> halvings, window.size_min)
             self._halved_at = now
+        # A full round trip has passed, so the count of the bytes begins again.
         if now - self._period_at >= window.latency_ns + window.queue_ns:
             self._period_at = now
             self._passed_bytes = 0
@@ -257,6 +272,7 @@ class Pacer[T]:
         Adapt the window to the measured round trip, and send more pieces. `lag_ns` is the loop lag, by which a
         receipt may be late even on an idle link.
         """
+        # Ignore a receipt for a piece that is not outstanding, such as one of an earlier pacer.
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
         sent = self._sent[0]
@@ -268,10 +284,12 @@ class Pacer[T]:
             self._carried += sent.length
         # An empty piece only asks for a receipt, and says nothing about the bandwidth.
         if sent.length:
+            # On a busy machine, receipts are late without any queue. So allow a delay of three times the lag.
             self._window.queue_ns = min(max(QUEUE_NS, 3 * lag_ns), QUEUE_NS_MAX)
             self._heed_siblings(now)
             self._window.measure(sent.length, sent.under_way, now - sent.at, now)
             self._waited_ns = now - sent.at - self._window.latency_ns
+            # Tolerate the base silence plus two round trips. One very slow round trip counts only up to a cap.
             self._silence_ns = SILENCE_NS + 2 * min(now - sent.at + lag_ns, 4 * SILENCE_NS)
             if now - sent.at > SILENCE_NS:  # the link has narrowed under a large window
                 self._late_at[sent.flow] = now
@@ -286,13 +304,16 @@ class Pacer[T]:
         shorter queue, so that the shares even out.
         """
         window = self._window
+        # Another link is busy if it has frames waiting, and still receives receipts.
         busy = [
             link
             for link in self._siblings()
             if link._flows and now - link._moved_at < link._silence_ns and link is not self
         ]
+        # A link with only the minimum under way causes no queue of its own, so its wait is left out.
         waits_ns = [link._waited_ns for link in busy if link._under_way > window.size_min]
         window.foreign_ns = max(waits_ns, default=0)
+        # This compares our bytes with the average of the busy links, without a division by zero if there are none.
         if self._carried * len(busy) > sum(link.carried(now) for link in busy):
             window.queue_ns -= QUEUE_NS // 8
 
@@ -305,6 +326,7 @@ class Pacer[T]:
                 self._sent.clear()
                 self._under_way = 0
         window = self._window.size
+        # A piece is a quarter of the window, so that several are under way while the first receipt returns.
         length = min(max(window // 4, PIECE_BYTES_MIN), PIECE_BYTES_MAX)
         while self._flows and self._under_way + length <= window and len(self._sent) < PIECES_MAX:
             self._send_next(length, now)
@@ -328,6 +350,7 @@ class Pacer[T]:
             self._late_at[flow] = now
         if frame.sent == frame.size:
             self._waiting_bytes -= frames.popleft().size + _FRAME_BYTES
+        # Inserting the flow again puts it last in the dict, so the other flows get their turns first.
         del self._flows[flow]
         if frames:
             self._flows[flow] = frames

@@ -83,6 +83,7 @@ class PeerSockets:
         """The caller waits for their monitors, and then calls `read_monitor`."""
         self.redial_at = FOREVER
         """When `redial` is due, on the machine's clock."""
+        # Only connections over TCP are encrypted, so only they have credentials.
         self.uses_tcp = bool(credentials)
         self._credentials = credentials or {}
         self._context = context

@@ -73,11 +73,14 @@ class PeerTransport:
         self.has_stages = self.paced.is_used
         """Whether a frame may wait in this process. Then the caller calls `release` after each turn."""
         self._send_messages: SendMessages = self._encode_and_send
+        """Encodes and sends messages. While faults are on, `follow_emulation` wraps it to apply them first."""
         self._wire: PeerSockets | MeteredPeerSockets = sockets
+        """The last stage: the sockets themselves, or their wrapper while the node has an emulated NIC."""
         self._now_ns = now_ns
         self._me = me
         self._incarnations = PeerIncarnations()
         self._frame_numbers = count(1)
+        """Each frame gets the next number, by which its receiver recognizes a duplicate."""
 
     # ---- the stages --------------------------------------------------------------------------
 
@@ -168,6 +171,7 @@ class PeerTransport:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message to its peer. The module text explains the channels."""
+        # `open` holds the sampled writes that are being timed. Tell the tracer that their messages have got this far.
         if self.tracer.open:
             self.tracer.handed(messages)
         self._send_messages(messages)
@@ -178,12 +182,14 @@ class PeerTransport:
         The message trace records the messages before they leave, and afterwards those that could not be sent.
         """
         trace = self.message_trace
+        # Record the messages that the trace wants, and keep their numbers, to mark those that are lost below.
         note_numbers = {id(message): trace.sent(message) for message in trace.chosen(messages)}
         lost: list[Message] = []
         control: dict[NodeId, list[Message]] = {}
         for message in messages:
             if isinstance(message, Bulk):
                 parts = encode_bulk(self._me, message, next(self._frame_numbers))
+                # Only a link that may be narrow cuts a frame into pieces.
                 is_paced = self.paced.is_used and self.paced.takes(message)
                 if not self._send_frame(message, parts, is_paced=is_paced):
                     lost.append(message)
@@ -249,6 +255,7 @@ class PeerTransport:
                 messages += self._decode(*arrived.popleft())
         if messages:
             self.message_trace.received(messages)
+            # A stride other than 0 means that a sample of the writes is being timed.
             if self.tracer.stride:
                 self.tracer.received(messages)
         return messages
@@ -275,6 +282,7 @@ class PeerTransport:
         if sender.cluster_id != self._me.cluster_id or not is_peer:
             counters.foreign += 1
             return []
+        # The channels on which these types of message belong. A frame without messages belongs on "control".
         proper_channels = {*map(_CHANNEL_OF.get, map(type, messages))} or {"control"}
         if is_wrapped:
             # Paced flows take turns, so their frames overtake each other. Number 0 is never taken for a replay.
@@ -307,6 +315,7 @@ class PeerTransport:
 
         Return the parts of the original frame if a piece completes it, and otherwise nothing.
         """
+        # All three kinds have a header as their second part. A stamp differs from the others in its size.
         is_stamped = len(parts) > 2 and len(parts[1]) == STAMP.size
         if is_stamped:
             self.metered.receive(channel, parts)

@@ -93,12 +93,14 @@ def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
     if found and addresses and int(found[2]) in addresses.hosts:
         for option, value in _credentials(addresses.secret.encode()).items():
             socket.set(option, value)
+        # This is `found[3]` itself, but with the type `Channel`.
         channel = next(channel for channel in CHANNELS if channel == found[3])
         endpoint = addresses.endpoint(channel, int(found[2]))
     return Dialer(socket, endpoint)
 
 
 def _credentials(secret: bytes) -> dict[int, bytes | int]:
+    # All nodes share one key pair, so the server's public key is also the client's.
     public = zmq.curve_public(secret)
     return {
         zmq.CURVE_SERVERKEY: public,
@@ -118,6 +120,7 @@ class CurveChannels:
         path = config.data_dir.parent / KEY_FILE
         self._config = config
         addresses = Addresses.read(config.run_dir)
+        # On several hosts, every channel uses TCP. On one machine, only those between nodes do.
         self.channels: tuple[Channel, ...] = CHANNELS if addresses else get_args(PeerChannel)
         """Those on which the node listens."""
         self._secret = addresses.secret.encode() if addresses else path.read_bytes()
@@ -129,6 +132,7 @@ class CurveChannels:
             )
             raise StartError(NodeExit.DATA_DIR_UNUSABLE, text) from None
         self._guard = ThreadAuthenticator(context)
+        # The authenticator calls `self.callback` with the public key of each new connection.
         self._guard.configure_curve_callback(credentials_provider=self)
         self._guard.start()
 

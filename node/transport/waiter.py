@@ -29,8 +29,10 @@ class Waiter[Name]:
         """Open the system's selector: epoll or kqueue."""
         self._selector = read_poller()
         self._names: dict[int, Name] = {}
+        """The name of each watched socket or file, by its descriptor."""
         self._sockets: dict[Name, Socket] = {}
         self._touched: set[Name] = set()
+        """The sockets that were used since the last `wait`, and whose descriptors may therefore hide a message."""
 
     def add_socket(self, name: Name, socket: Socket) -> None:
         """Watch a ZeroMQ socket under `name`. It may already have a message, so the next `wait` asks it directly."""
@@ -76,6 +78,7 @@ class Waiter[Name]:
             name = self._touched.pop()
             if has_message(self._sockets[name]):
                 ready.add(name)
+        # Only poll if a message waits already, or if the deadline has passed. A negative timeout could mean no limit.
         if ready or (timeout_s is not None and timeout_s < 0):
             timeout_s = 0
         for fd, _ in self._selector.poll(timeout_s):
