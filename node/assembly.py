@@ -107,6 +107,7 @@ class Member:
         prefers another node. That spreads the leaders over the nodes.
         """
         voters = sorted(self.voters)
+        # A node that has joined later is not among the first voters, and uses its number as its place.
         place = voters.index(self.node) if self.node in voters else self.node
         is_chosen = self.preferred_leader in voters
         # The nodes are ranked for elections, and the preferred node has rank 0. With `ranks` 1, all are equal.
@@ -117,6 +118,7 @@ class Member:
             node=self.node,
             voters=self.voters,
             seed=self.seed + group,
+            # The rank is the distance from the preferred node. A lower rank draws shorter election timeouts.
             rank=(place - preferred_place) % ranks,
             ranks=ranks,
             heartbeat_ns=self.heartbeat_ms * MS,
@@ -124,6 +126,8 @@ class Member:
             election_ns_max=self.election_ms_max * MS,
             hold_bytes_max=self.hold_bytes_max,
             incarnation=self.incarnation,
+            # These imitations of etcd concern only group 0, which holds its keys: followers learn of a commit at once,
+            # and (below) only a timeout, not a broken connection, starts an election.
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
@@ -138,9 +142,11 @@ class Member:
         is_chosen = self.preferred_leader in self.voters and config.group < self.groups
         preferred = preferred_node(config.group, self.voters, self.preferred_leader)
         return PolicyConfig(
+            # With a single rank, all nodes are equal and none is preferred.
             preferred=preferred if config.ranks > 1 else NO_NODE,
             leader_nodes=(self.preferred_leader,) if is_chosen else (),
             is_chosen=is_chosen,
+            # `timers_only` is set in slow motion, where the leadership stays where it is.
             keeps_leader=self.timers_only,
         )
 
@@ -163,9 +169,11 @@ def member_of(config: NodeConfig, incarnation: int) -> Member:
             log_states=LOG_STATES,
             log_states_small=LOG_STATES_SMALL,
             work_min=WORK_MIN,
+            # Groups that write little keep less log, unless the user has asked for a certain amount.
             shares_trailing=not config.retain_bytes,
         ),
         compression=CODECS[config.compression],
+        # The no-op carries the history's limit and the revision of an empty map, which is 1 in etcd.
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),
         dlog_groups=config.dlog_groups,
         incarnation=incarnation,
@@ -173,6 +181,7 @@ def member_of(config: NodeConfig, incarnation: int) -> Member:
         pre_vote=config.pre_vote,
         timers_only=config.slow,
         append_batches=config.append_batches,
+        # In slow motion or with held messages, the user wants to watch the first election, so it is not hurried.
         hurries=not (config.slow or config.hold),
         has_gateway=config.etcd or config.kafka,
         elects_as_etcd=config.elects_as_etcd,
@@ -227,6 +236,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     )
     snapshots = _snapshot_service(member, table, ports)
     node = MultiRaft(table, detector, snapshots, factory.shared, turn_ports)
+    # Create the groups for partitions of which the log has data.
     for number in sorted(unused.keys() & stored.keys()):
         table.join(number)
     if ports.dlog is not None and dlog_numbers:
@@ -268,6 +278,7 @@ class _GroupFactory:
         self._ports = ports
         self._detector = detector
         self._own_lags = OwnLags()
+        """How far this node lags in each group. All groups share it, to decide whether the node is fit to lead."""
 
     def create(self, number: GroupId) -> GroupRuntime:
         """Create a group from what the log has of it. Raises SnapshotError."""
@@ -306,6 +317,7 @@ class _GroupFactory:
         )
         # The previous process may have promised a leader not to campaign during that leader's read lease.
         core.keep_earlier_promise(now)
+        # A group that is still in term 0 has never had a leader.
         if self._member.hurries and not stored.hard_state.term:
             self._hurry_first_election(core, now)
         return core
@@ -339,6 +351,7 @@ def _restore_machine(core: Core, ports: Ports, noop: bytes) -> tuple[KeyValueMac
     if disk is not None:
         disk.trust()  # if the snapshot is damaged, the engine is the only good copy here
     snapshot = ports.snapshots.newest(group, core.log.start.index) if ports.snapshots else None
+    # The index up to which the engine has kept its state on disk; 0 if it has none.
     kept = Index(machine.state.index)
     is_behind = snapshot is not None and kept < snapshot.place.index
     if disk and kept and (is_behind or not core.log.matches(kept, Term(machine.state.term))):

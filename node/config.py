@@ -264,6 +264,7 @@ class NodeSettings:
         if self.elects_as_etcd and not is_chosen:
             usual_ms = ETCD_ELECTION_MS if self.realistic else self.election_ms_min
             timeout_ms = min(self.failover_ms or usual_ms, ETCD_ELECTION_MS)
+            # As in etcd, a node waits between one and two timeouts. At least three heartbeats must fit into one.
             return Timers(min(self.heartbeat_ms, timeout_ms // 3), timeout_ms, 2 * timeout_ms)
         timers = Timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
         return timers.slowed() if slow else timers
@@ -276,6 +277,7 @@ class NodeSettings:
 
     def relaxed_settings(self) -> list[str]:
         """Return the options that make this cluster's gateways more forgiving than the real server."""
+        # A cluster of real servers has no gateways, and neither has one without etcd's or Kafka's API.
         if self.server or not (self.etcd or self.kafka):
             return []
         given = {
@@ -320,6 +322,7 @@ class NodeSettings:
         _require_int("seed", self.seed, 0, (1 << 64) - 1)
         _require_int("retain_bytes", self.retain_bytes, 0, RETAIN_BYTES_MAX)
         _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)
+        # A node also uses the next two ports.
         _require_int("tcp_port", self.tcp_port, 0, 65_533)
         if type(self.open_to) is not str or not _USERS.fullmatch(self.open_to):
             raise ConfigError(
@@ -327,6 +330,7 @@ class NodeSettings:
             )
         _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
         _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
+        # These are the ports of n1, and the other nodes take the following ones.
         _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
         _require_int("kafka_port", self.kafka_port, 0, 65_535 - NODES_MAX)
         _require_int("kafka_partitions", self.kafka_partitions, 1, PARTITIONS_MAX)
@@ -511,6 +515,7 @@ class NodeConfig(NodeSettings):
         """Read a configuration file. Raises `ConfigError`, which names the file."""
         try:
             with path.open("rb") as file:
+                # One byte more than the limit lets `from_json` notice a file that is too large.
                 text = file.read(CONFIG_BYTES_MAX + 1)
         except OSError as error:
             raise ConfigError(f"{path}: {error.strerror}") from None
@@ -662,6 +667,7 @@ def _check_options(options: Mapping[str, EntryOption]) -> None:
             f"entry_options: expected at most {ENTRY_OPTIONS_MAX} options, got {len(options)}"
         )
     for name, value in options.items():
+        # The values come from JSON, so the declared type must not be trusted. A bool is an int.
         plain: object = value
         if not isinstance(plain, str | int | float):
             raise ConfigError(f"entry_options: {name!r} must map a name to a plain value")

@@ -127,6 +127,7 @@ def _decode(path: Path, text: bytes) -> Identity:
             )
         cluster_id, node = document["cluster_id"], document["node"]
     except ValueError, KeyError, TypeError, RecursionError:
+        # The check below then reports the malformed file.
         cluster_id = node = None
     if not isinstance(cluster_id, str) or type(node) is not int:
         raise IdentityError(

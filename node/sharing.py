@@ -26,6 +26,7 @@ class FairShares:
         """`sizes` says what each user has now."""
         self._sizes = sorted(size for size in sizes if size)
         self._shares: dict[int, int] = {}
+        """The results of `of`, by limit."""
         self.total = sum(self._sizes)
 
     def of(self, limit: int) -> int:

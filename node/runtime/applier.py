@@ -43,6 +43,7 @@ class Applier:
         self.steps: Iterator[AppliedBatch | None] | None = None
         """The rest of a long batch or of a snapshot, if one has begun."""
         self._skipped = 0
+        """How many entries could not be decoded, and so had no effect."""
         self._core = core
         self._machine = machine
         self._store = store
@@ -85,6 +86,7 @@ class Applier:
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None
         self.index = snapshot.place.index
+        # No step of a snapshot yields a batch, so `step` cannot see the end. Mark it here.
         self.steps = None
 
     def _apply_in_steps(self) -> Generator[AppliedBatch | None]:
@@ -119,6 +121,7 @@ class Applier:
         Any client can commit such an entry, so it must neither stop the nodes nor flood their log files.
         """
         self._skipped += 1
+        # Only a power of two has exactly one bit set.
         if self._skipped.bit_count() == 1:
             self._say(
                 f"group {self._core.config.group}: entry {index} cannot be decoded and has no effect"

@@ -55,16 +55,18 @@ class _Departed(NamedTuple):
 
 
 class _Pauses:
-    """Accounts for the pauses that new writes owe to lagging followers."""
+    """Decides when new writes pause, so that lagging followers get the network and can catch up."""
 
     def __init__(self) -> None:
         self.is_pausing = False
         self._owed_ns = 0
-        """Negative after a pause that took too long."""
+        """How long new writes must still pause: their *debt*. Negative after a pause that took too long."""
         self._began_at = 0
+        """When the present pause began."""
         self._checked_at = 0
         self._had_lagging = False
         self._was_busy = False
+        """The arguments of the previous `check`. They count for the whole time until the next one."""
 
     def check(self, now: int, *, has_lagging: bool, is_busy: bool) -> None:
         """Update the pause time that new writes owe to lagging followers, and begin or end a pause.
@@ -80,6 +82,7 @@ class _Pauses:
         self._checked_at = now
         self._had_lagging = has_lagging
         self._was_busy = is_busy
+        # Between pauses, `_began_at` follows the clock. So it stays at the moment at which a pause begins.
         if not self.is_pausing:
             self._began_at = now
         if not has_lagging or now - self._began_at > _HOLD_NS_MAX:
@@ -103,9 +106,12 @@ class Backpressure:
         self._unsent = unsent
         self._round_trips = round_trips
         self._holding: Sequence[GroupRuntime] = ()
+        """The groups for which the last `check` has set a hold."""
         self._departed: dict[tuple[GroupId, NodeId], _Departed] = {}
+        """By group and lagging follower: the Append whose acknowledgement we are timing (`_is_slow`)."""
         self._pauses = _Pauses()
         self._lagged_at = NEVER
+        """When a follower last lagged because of our network."""
 
     def watch(self) -> None:
         """Note that frames may be waiting for the network."""
@@ -126,6 +132,7 @@ class Backpressure:
                 lagging.add(peer)
                 if self._is_slow(group.core, peer, unsent, now):
                     slow.add(peer)
+        # For each group, the bytes that a new batch would wait behind on its way to a quorum.
         queues = {group: _quorum_queue(group.core, unsent, lagging) for group in led}
         self.has_lagging = bool(lagging - slow)
         self._pauses.check(now, has_lagging=self.has_lagging, is_busy=any(queues.values()))
@@ -159,6 +166,7 @@ class Backpressure:
                 # No backlog reaches this size, so all writes wait.
                 below_bytes = FOREVER
             else:
+                # Small writes gather until they are an eighth of the queue, behind which they would wait anyway.
                 below_bytes = min(queued_bytes // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
             group.writes.hold(below_bytes, is_rationed=is_rationed)
 
@@ -227,5 +235,6 @@ def _quorum_queue(core: Core, unsent: Unsent, lagging: Collection[int]) -> int:
         for peer, progress in core.leadership.progress.items()
         if peer in voters and peer not in lagging and progress.answers
     )
+    # The leader itself is one member of the quorum.
     followers_needed = quorum_size(len(voters)) - 1
     return queues[followers_needed - 1] if 0 < followers_needed <= len(queues) else 0

@@ -29,13 +29,15 @@ TRAILING_SHARE: Final = 3
 
 
 class _Debt(NamedTuple):
-    """What a group has applied since its snapshot, and the work of a new one."""
+    """What a restart would have to replay of one group, beside the cost of a snapshot that would spare it that."""
 
     group: GroupId
     bytes: int
     work: int
+    """The size of the log that the group has applied since its snapshot, and the work of replaying its entries."""
     state_bytes: int
     state_work: int
+    """The size of the group's state, and the work of writing a snapshot of it."""
 
     @property
     def is_worth_a_snapshot(self) -> bool:
@@ -52,6 +54,7 @@ def _debt_of(group: GroupRuntime) -> _Debt:
     return _Debt(
         group=group.core.config.group,
         bytes=log.bytes_between(group.snapshot_index, group.applied),
+        # One unit of work is the replay of one entry. Writing one key of a snapshot counts the same.
         work=entries + BATCH_WORK * batches,
         state_bytes=machine.state_bytes,
         state_work=machine.state.keys + machine.snapshot_bytes // BYTES_PER_WORK,
@@ -91,6 +94,7 @@ class ReplayBudget:
         due = [debt for debt in debts if debt.is_worth_a_snapshot]
         replay_work = sum(debt.work for debt in due)
         snapshot_work = sum(debt.state_work + SNAPSHOT_WORK for debt in due)
+        # Wait until the replay costs several times as much as the snapshots, so that these stay a small overhead.
         is_over_work = replay_work >= max(work_min, WORK_STATES * snapshot_work)
         replay_bytes = sum(debt.bytes for debt in due)
         is_over_bytes = replay_bytes >= log_bytes(sum(debt.state_bytes for debt in due))
@@ -98,7 +102,8 @@ class ReplayBudget:
             return
         self.round.extend(debt.group for debt in due)
         self._grown = {debt.group: debt.bytes for debt in debts}
-        # If much of the log stays anyway, short segments would only make the compactor copy it.
+        # Many small writes make a segment slow to read, so ask for a new one. But do so only if the round covers at
+        # least half of the logs: if most of them stay, short segments would only make the compactor copy them.
         logs = [group.core.log for group in groups]
         kept_work = sum(BATCH_WORK * len(log) + log.bytes // BYTES_PER_WORK for log in logs)
         self.ends_segment = is_over_work and kept_work <= 2 * replay_work

@@ -40,7 +40,7 @@ _PAUSE_NS_MAX: Final = 6_400 * MS
 
 
 class CommitDelay:
-    """The evidence of one group, and the wait that is under way."""
+    """Recognizes a closed loop of writers in one group, and delays the next batch until all of them have written."""
 
     def __init__(self, delay_ns: int = 0, siblings: int = 0) -> None:
         """Wait for at most `delay_ns` (0: never), and only for `siblings` or more writers."""
@@ -57,9 +57,13 @@ class CommitDelay:
         """When the present wait is over; FOREVER if there is none."""
         self._pause_ns = _PAUSE_NS_MIN
         self._paused_until = NEVER
+        """After a failed wait, no samples are taken until then. `_pause_ns` is the length of the next such pause."""
 
     def note_answer(self, answered: int, held: int, proposed_at: int, now: int) -> None:
-        """Note that the leader answers a batch with `answered` requests, while it has `held`, these included."""
+        """Take a sample as the leader answers a batch, and update `writers`, the size of the closed loop.
+
+        The batch has `answered` requests. `held` counts all requests that the leader has, including those.
+        """
         self._commit_ns = now - proposed_at
         self._answered_at = now
         if not self.delay_ns or now < self._paused_until:
@@ -67,13 +71,16 @@ class CommitDelay:
         if held < self.siblings and not self._samples:
             return  # a light load needs no samples
         self._samples.append((held, _BATCHES_MAX * answered >= held))
+        # N writers in a closed loop reach the highest count N again and again, each time with a large batch.
         peak, _ = max(self._samples)
         repeats = self._samples.count((peak, True))
         if peak >= self.siblings and repeats >= _REPEATS_MIN:
             self.writers = peak
+            # All samples agree, so earlier failed waits need not lengthen the next pause.
             if repeats == _SAMPLES_KEPT:
                 self._pause_ns = _PAUSE_NS_MIN
         elif self.writers and held > self.writers:
+            # More requests have arrived than the loop has writers, so the load only looked like a closed loop.
             self._back_off(now)
         else:
             self.writers = 0
@@ -91,6 +98,7 @@ class CommitDelay:
         left_ns = self._ends_at - now
         if 0 < left_ns <= self.delay_ns:  # more is left only if the clock was set back
             return left_ns
+        # The delay has run out before the missing writers came, so this wait has failed.
         self._back_off(now)
         return 0
 
@@ -98,6 +106,7 @@ class CommitDelay:
         """Tell whether writers of the closed loop are missing from the backlog, and can arrive in time."""
         if backlog.requests + proposed == 1:
             return False  # it may be a lone writer, which must never wait
+        # Do not wait if nobody is missing, or if there are more requests than a closed loop could have sent.
         has_all = backlog.requests >= self.writers
         has_too_many = backlog.requests + proposed > self.writers
         if has_all or has_too_many:

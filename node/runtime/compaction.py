@@ -123,6 +123,8 @@ class CompactionPolicy:
         That is `log_states` times the state, and at least `log_bytes_min`. A small state gets the factor
         `log_states_small`, up to the result for a state of `log_bytes_min`.
         """
+        # With the factors 3 and 8 and a minimum of 64 MiB: a state of 1 MiB gets 64 MiB, one of 16 MiB gets 128 MiB,
+        # one of 32 to 64 MiB gets 192 MiB, and one of 1 GiB gets 3 GiB.
         small = min(self.log_states_small * state_bytes, self.log_states * self.log_bytes_min)
         return int(max(self.log_bytes_min, small, self.log_states * state_bytes))
 
@@ -189,6 +191,7 @@ class _Ages:
         interval_ns = math.ceil(span_ns / AGE_MARKS_MAX)
         if not marks or now - marks[-1].at >= interval_ns:
             marks.append(_Mark(now, last_index))
+            # N intervals need N + 1 marks. With one more, the oldest mark is safely older than `span_ns`.
             while len(marks) > AGE_MARKS_MAX + 2:
                 marks.popleft()
 
@@ -231,7 +234,7 @@ class Compactor:
         """The groups whose last snapshot failed."""
         self._groups = groups
         self._sharing = len(groups)
-        """The groups of partitions come later. They write little, so they get no share of the disk."""
+        """How many groups divide the disk space for logs. Those of partitions write little, and do not count."""
         self._store = ports.store
         self._snapshots = ports.snapshots
         self._clock = ports.clock
@@ -243,24 +246,28 @@ class Compactor:
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
         self._share_bytes = 0
+        """The disk space that one group's log may take between two snapshots, beyond the size of its state."""
         self._logs = FairShares()
         """The sizes of the groups' logs."""
         self._young = FairShares()
         """The sizes of their parts that are younger than `retain_ns`."""
         self._active: _Active | None = None
         self._copies: deque[_Copy] = deque()
-        """The first tail is being copied."""
+        """The tails that must be appended again, to free their old segments. The first is being copied."""
         self._check_at = 0
         self._head_at_check = 0
+        """The number of the head segment at the last check. A new segment causes a check at once."""
         self._releasing = False
-        """Whether the next turn releases more."""
+        """Whether the last release of log was cut short, so that the next turn must continue it."""
         self._ages: defaultdict[GroupId, _Ages] = defaultdict(_Ages)
+        """For each group, when its log reached which index. This tells the age of entries, for `retain_ns`."""
 
     @property
     def busy(self) -> bool:
         """Whether the next turn should run at once: to send messages, write a snapshot, copy a tail or release log."""
         if self.quorum_sync.outbox:
             return True
+        # A shortcut for the usual turn, in which no snapshot or copy is under way.
         if self._active is None and not self._copies:
             return self._releasing
         return self._can_read_out or self._can_copy or self._releasing
@@ -312,6 +319,7 @@ class Compactor:
         if self._active is not None:
             self._take_completion(self._active)
         head = self._store.head_number
+        # Check at regular times, after each new segment, and while a release is unfinished.
         if now >= self._check_at or head != self._head_at_check or self._releasing:
             pause_ns = self.policy.check_interval_ns * max(1, len(self._groups) // GROUPS_PER_CHECK)
             self._check_at = now + pause_ns
@@ -335,6 +343,7 @@ class Compactor:
         self._active = None
         group = self._groups[done.group]
         if done.error is not None:
+            # Count the log's growth from the previous snapshot again, so that the group stays due.
             group.bytes_at_snapshot = active.bytes_before
             self._failed(done)
             return
@@ -367,6 +376,7 @@ class Compactor:
         if self._store.space.disk_full:
             # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
             node = self._groups[done.group].core.config.node
+            # Each node adds 0 to 7 eighths of the previous pause, depending on its number.
             retry_at += last_pause_ns * (node % 8) // 8
         self._retries[done.group] = _Retry(pause_ns, retry_at)
 
@@ -374,11 +384,13 @@ class Compactor:
         """Take a snapshot soon, because the last one was deleted or is damaged."""
         runtime = self._groups[group]
         runtime.core.note_snapshot(LogStart())  # until then nothing is released
+        # Pretend that the log has grown enormously since the last snapshot, which makes `_due` true.
         runtime.bytes_at_snapshot = -_ALWAYS_DUE
 
     def hurry(self, group: GroupId) -> None:
         """Make a group's snapshot due at the next step, unless one is being written already."""
         if not self.writes(group):
+            # Pretend that the log has grown enormously since the last snapshot, which makes `_due` true.
             self._groups[group].bytes_at_snapshot = -_ALWAYS_DUE
             self._check_at = 0
 
@@ -386,6 +398,7 @@ class Compactor:
         """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
         self._releasing = False
         self._shortage.check(self._clock.now_ns())
+        # Reduce the limits of the policy to what the disk has room for.
         self._share_bytes = self._store.space.share_bytes // self._sharing
         self._limits = self.policy.within(self._store.space.share_bytes)
         # Record where each log ends now, so that the age of its entries is known later.
@@ -438,6 +451,7 @@ class Compactor:
         if self._active is not None:
             busy.add(self._active.group)
         for number, pinned in pinning.items():
+            # Copy only the tails that begin in an older segment than every large tail does.
             if pinned > pinned_by_large_tails and number not in busy:
                 log = self._groups[number].core.log
                 self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
@@ -453,6 +467,7 @@ class Compactor:
         if self.policy.retain_ns:
             young_sizes = [group.core.log.bytes_after(self._last_old(group)) for group in groups]
             self._young = FairShares(young_sizes)
+        # The log after `release_limit` is what a group holds for its slowest voter.
         held_sizes = [group.core.log.bytes_after(group.core.release_limit) for group in groups]
         held = FairShares(held_sizes)
         for group, held_bytes in zip(groups, held_sizes, strict=True):
@@ -557,6 +572,7 @@ class Compactor:
         group_id = group.core.config.group
         needed = group.machine.snapshot_bytes
         free = max(0, self._store.space.free_bytes)
+        # A small snapshot is tried even on a full disk, because it may fit into the reserve for snapshots.
         if needed > max(free, SMALL_BYTES):
             error = OSError(
                 errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"
@@ -602,6 +618,7 @@ class Compactor:
         limit = min(group.snapshot_index, core.release_limit)
         if limit <= core.log.start.index:
             return
+        # Step back from `limit` to a batch end, so that the trailing bytes stay.
         index = core.log.end_with_bytes_behind(limit, self._trailing_bytes(group))
         if self.policy.retain_ns:
             index = min(index, self._old_enough(group, limit))
@@ -630,6 +647,7 @@ class Compactor:
         log = group.core.log
         moment = self._clock.now_ns() - self.policy.retain_ns
         index = self._ages[group.core.config.group].older_than(moment)
+        # `index` is the last old entry. Batches are released whole, so step back to the end of a batch.
         if index >= log.last_index:
             return log.last_index
         first_young_batch = log.batch_of(index + 1)

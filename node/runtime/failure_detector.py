@@ -57,16 +57,17 @@ class Stalls:
 
 
 class FailureDetector:
-    """Contact times and beats of one node. Main thread; called by `multiraft` within a turn."""
+    """Tells which peers have gone silent, and sends this node's beats. Main thread; called by `multiraft` in a turn."""
 
     def __init__(self, config: CoreConfig) -> None:
         """Take the configuration of any group; all have the same timers."""
         self.contacts: dict[NodeId, int] = {}
         """When each peer counts as last heard. The cores read this and `arrivals`."""
         self.arrivals: dict[NodeId, int] = {}
-        """When each peer's last frame came. Pauses, holds and our own stalls move only `contacts`."""
+        """When each peer's last frame really came. Unlike `contacts`, this is never moved ahead to excuse a silence."""
         self.quiescent: dict[GroupId, GroupRuntime] = {}
         self.timeouts = timeouts_in_force(config, 0)
+        """The range of election timeouts in force, which grows with the lag of the main loop."""
         self.stalls = Stalls()
         self.round_trips = RoundTrips()
         self.node = config.node
@@ -80,19 +81,23 @@ class FailureDetector:
         """The peers whose present silence `excuse` has already shortened."""
         self._beat_ns = max(config.heartbeat_ns, config.election_ns_min // 2)
         self._beat_at = FOREVER
+        """When the next regular beats are due; FOREVER while we lead no quiescent group."""
         self._silence_checked_at = NEVER
+        """When the quiescent groups last checked whether their leader or quorum is silent."""
         self._alert_until = FOREVER
+        """When this node becomes idle, unless somebody uses it before."""
         self._is_idle = False
-        """Whether our last beats announced a pause."""
+        """Whether our last beats announced the idle pace."""
         self._has_pauses = False
-        """Whether we or a peer have announced a pause since the last use."""
+        """Whether we or a peer have announced the idle pace, with its long pauses between beats, since the last use."""
         self.must_alert = False
         """Whether the peers must be told that the node is in use again."""
         self._leads = False
         """Whether we lead a quiescent group."""
         self._leaders: tuple[NodeId, ...] = ()
-        """The other nodes that lead one."""
+        """The other nodes that lead a quiescent group."""
         self._lag = QuantileWindow()
+        """How late or how long the recent turns were (ns)."""
         self._lag_check_at = NEVER
 
     @property
@@ -117,8 +122,10 @@ class FailureDetector:
         silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
         self.contacts[node] = now
         self.arrivals[node] = now
+        # The peer's silence is over, so `excuse` may shorten its next one.
         if self._excused:
             self._excused.discard(node)
+        # The peer may have missed our heartbeat, so its answer would not measure a round trip.
         if silent:
             self.round_trips.cancel(node)
         return silent
@@ -158,6 +165,7 @@ class FailureDetector:
             self.contacts[beat.sender] += max(0, IDLE_BEAT_NS - self._beat_ns)
             self._has_pauses = True
         elif beat.pace == ALERTING:
+            # The sender is in use, so we stay alert too.
             heard_at = self.contacts[beat.sender]
             self._alert_until = heard_at + IDLE_NS
             if self._has_pauses:
@@ -273,12 +281,16 @@ class FailureDetector:
         An idle node asks every peer for an answer. Otherwise it asks only the peers that have been silent for a
         while.
         """
+        # With long timers, the usual beats are already as rare as idle ones, and the node never becomes idle.
         if now >= self._alert_until and self._beat_ns < IDLE_BEAT_NS:
             self._is_idle = True
             self._has_pauses = True
+            # The next multiple of `IDLE_BEAT_NS`.
             self._beat_at = (now // IDLE_BEAT_NS + 1) * IDLE_BEAT_NS
             return [self._beat(node, ack=True, pace=IDLE) for node in self.peers]
         self._beat_at = now + self._beat_ns
+        # Beats are usually half a timeout apart. Two thirds is more than one interval and less than two, so a peer that
+        # sends nothing else is asked at every second beat.
         quiet_since = now - self.timeouts.low * 2 // 3
         return [
             self._beat(node, ack=self.contacts.get(node, NEVER) < quiet_since)
@@ -307,6 +319,7 @@ class FailureDetector:
         checks its quorum once per election timeout.
         """
         timeout_ns = self.timeouts.low
+        # The moments from which one timeout must pass before a check.
         timeout_starts = [self.contacts.get(node, NEVER) for node in self._leaders]
         if self._leads and self._is_idle:
             timeout_starts.append(

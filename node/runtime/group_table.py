@@ -38,18 +38,24 @@ class GroupTable:
         *,
         remarks: Remarks,
     ) -> None:
-        """Begin with the `groups` that hold keys, all of them active. Their cores put their remarks into `remarks`."""
+        """Begin with the `groups` that hold keys, all of them active.
+
+        `remarks` collects what their cores say about their decisions, for the dashboard.
+        """
         self.groups = dict(sorted(groups.items()))
         self.key_groups = list(self.groups.values())
         """The groups that hold the keys of clients, by their numbers."""
         self.unused = dict(unused)
         """Groups for partitions that nobody has needed yet, and how to create them."""
         self.active = active
+        """The groups that take part in the next turn."""
         self.memberships: dict[GroupId, Membership] = {}
         """The membership of each group, as the failure detector knows it."""
         self.disk_full = False
         self._queue_ns = 0
+        """How long a write waits for its sync, as last told to the groups (`note_queue`)."""
         self._changes: tuple[Change[CoreConfig], Change[PolicyConfig]] | None = None
+        """The two functions of the latest `change_timers`, for groups that join later."""
         self._detector = detector
         self._clock = clock
         self._remarks = remarks
@@ -88,6 +94,7 @@ class GroupTable:
         group may campaign.
         """
         group = self.join(number)
+        # The log of group 0 records every change of the cluster's members.
         root = self.key_groups[0].core
         # A snapshot may have replaced the entries that would show a change.
         may_have_changed = bool(root.memberships.changes or root.log.start.index)

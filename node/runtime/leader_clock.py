@@ -30,6 +30,7 @@ class LeaderClock:
         passed meanwhile, a lease could end although its holder keeps asking. So each call resets the clock until then.
         """
         if self._term != term:
+            # Store the machine's term, not `term`: the two differ until a batch of this term is applied.
             self._term = self._machine.state.term
             self.reset(now)
 

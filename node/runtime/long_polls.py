@@ -54,6 +54,7 @@ class LongPolls:
 
     def __init__(self) -> None:
         self.parked: dict[_Name, _Parked] = {}
+        """The reads that wait for an event or for their deadline."""
         self.ended: deque[ReadRequest] = deque()
         """Reads that the caller must answer now."""
         self.next_deadline = FOREVER
@@ -73,6 +74,7 @@ class LongPolls:
                 return False
         if not query:
             return False
+        # A read without a reader is named by its request id, so that it replaces no other read.
         name = _Name(request.client, query.reader, 0 if query.reader else request.request_id)
         if name in self.parked:
             self._end(name)
@@ -82,6 +84,7 @@ class LongPolls:
         if len(self.parked) + len(self.ended) >= PARKED_MAX:
             raise TooManyWaitsError
         assert not self.parked or self._compared == state.revision, "`notice` follows each batch"
+        # `_has_news` has just compared this read with all events so far.
         self._compared = state.revision
         until = self._now + query.wait_ms * MS
         self.parked[name] = _Parked(request, query, bound, until)

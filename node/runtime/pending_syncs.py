@@ -97,7 +97,8 @@ class PendingSyncs:
             return True
         for number, token in oldest.tokens:
             core = self._table.groups[number].core
-            # The exception is only for a leader whose committed entries are all durable here.
+            # A follower or candidate needs the completion at once, and so does a leader that has committed entries
+            # which are not durable here yet.
             if core.leadership is None or core.durable_index < core.commit:
                 return True
             completes_quorum = core.leadership.quorum_match(token.last_index) > core.commit

@@ -47,6 +47,7 @@ class Proposer:
         session = self._core.log.last_index + 1  # the index of the entry that opens it
         entries = [encode_open_session()]
         for seq, operation in enumerate(operations, 1):
+            # The second `seq` acknowledges all earlier replies, because nobody will ask for them.
             entries.append(encode(operation, session, seq, seq))
         entries.append(encode_close_session(session, len(operations) + 1))
         self.propose([single_entry_part(entry) for entry in entries], now)
@@ -69,6 +70,7 @@ class Proposer:
             # Renewals may be refused now. If time passed, the leases of living clients would end.
             self._clock.reset(now)
             return
+        # Only a leader that is not handing over may propose. An unapplied batch may already carry a late enough time.
         if core.role is not Role.LEADER or core.hands_over or applied < core.log.last_index:
             return
         self._clock.lead(core.term, now)

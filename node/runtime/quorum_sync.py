@@ -31,6 +31,7 @@ class _Question:
     core: Core
     place: LogStart
     holders: set[NodeId]
+    """The nodes that have confirmed the entry at `place`, and this node."""
     ask_at: int
     deadline: int
 
@@ -43,6 +44,7 @@ class QuorumSync:
         self._groups = groups
         self._store = store
         self._question: _Question | None = None
+        """Our own request to sync, while it waits for a quorum."""
         self._flushing: set[NodeId] = set()
         """The peers whose questions wait for our disk. Their repetitions are dropped."""
 
@@ -65,6 +67,7 @@ class QuorumSync:
         """
         own = {core.config.node}
         if self._store.is_buffered and not is_quorum(core.membership, own):
+            # Wait longer with slow timers, and add the time that a write waits for its sync.
             wait_ns = max(GIVE_UP_NS, 4 * core.timeouts.high) + core.queue_ns
             self._question = _Question(core, place, own, now, now + wait_ns)
 
@@ -122,5 +125,6 @@ class QuorumSync:
         """Confirm the entry after our sync, unless a new leader has replaced it meanwhile."""
         self._flushing.discard(asked.sender)
         if self._has(asked):
+            # The reply swaps sender and receiver. Raft does not see it, so its term is 0.
             head = asked.group, asked.to, asked.sender, Term(0)
             self.outbox.append(LogSyncReply(*head, asked.index, asked.last_term))

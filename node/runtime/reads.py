@@ -52,11 +52,13 @@ class Reads:
         self.long_polls = LongPolls()
         """Only group 0 parks reads, because etcd's model needs a cluster with one group."""
         self._last_context = 0
+        """A *context* is the number by which the core's grant names its read. This is the last one given out."""
         self._core = core
         self._machine = machine
         self._replies = replies
         self._meter = shared.meter
         self._pending = shared.pending
+        """What waits in all groups of the node, for the limit that they share."""
 
     @property
     def count(self) -> int:
@@ -77,6 +79,7 @@ class Reads:
             return False
         request = msgspec.structs.replace(request, arrived_ns=self._meter.clock())
         if request.local:
+            # A local read needs no confirmation, and may be served at the index that is applied already.
             insort(self.granted, Granted(applied, request), key=_index_of)
             return True
         self._last_context += 1
@@ -94,6 +97,7 @@ class Reads:
         On a lagging node, reads that wait for entries could fill the queue and keep out local reads, which the node
         can answer at once. So a local read displaces the waiting read that needs the highest index.
         """
+        # The reads that wait in this group, and in all groups. `total` stays 0 on a node with one group.
         own = len(self.unconfirmed) + len(self.granted)
         total = self._pending.reads
         is_node_full = total > 0 and is_exhausted(READS_PENDING_MAX, total=total, own=own)

@@ -23,9 +23,12 @@ class RoundTrips:
 
     def __init__(self) -> None:
         self._asked_at: dict[NodeId, int] = {}
+        """For each peer with an open measurement, when we sent the message that it must answer."""
         self._latest: dict[NodeId, _RoundTrip] = {}
         self._latency_ns = 0
+        """The delay that slow motion adds to every message."""
         self._distance_ns: Callable[[NodeId], int] | None = None
+        """Returns the emulated one-way time to a peer; None without regions."""
 
     def expect_latency(self, latency_ns: int) -> None:
         """Note how long every message takes at the slow pace."""

@@ -39,7 +39,7 @@ class _Size(NamedTuple):
 
 
 class Shortage:
-    """The rules of one node. Main thread."""
+    """Frees space on one node when its disk runs short. Main thread."""
 
     def __init__(
         self, groups: Mapping[GroupId, GroupRuntime], store: LogStore, snapshots: Snapshots
@@ -52,7 +52,9 @@ class Shortage:
         self._needed: dict[GroupId, _Size] = {}
         """The size of a snapshot at the applied index."""
         self._refusing_since: int | None = None
+        """Since when we have led a group that refuses puts for lack of space; None if we do not."""
         self._was_full = False
+        """Whether the disk was full at the previous check."""
 
     def check(self, now: int) -> None:
         """Update the space that is set aside for the next snapshot, and free space if the disk is short of it.
@@ -61,9 +63,11 @@ class Shortage:
         refused for `HISTORY_WAIT_NS`.
         """
         store = self._store
+        # Group 0, the only one with a history.
         first = next(iter(self._groups.values()))
         store.working.snapshot_bytes = max(map(self._size, self._groups.values()))
         store.working.nodes = len(first.core.membership.voters)
+        # Space has returned. Restore the reserve for snapshots, which may have been used meanwhile.
         if self._was_full and not store.space.disk_full:
             self._snapshots.refill_reserve()
         self._was_full = store.space.disk_full
@@ -124,6 +128,7 @@ class Shortage:
         A group stops if its held log is at least as large as its snapshot, or if it keeps old segments from reuse
         on a full disk. Its lagging voters then fetch the snapshot.
         """
+        # For each group, the bytes of log that its snapshot covers, but that a lagging voter still needs.
         held = [
             (group, group.core.log.bytes_between(group.core.release_limit, group.snapshot_index))
             for group in self._groups.values()
@@ -142,6 +147,7 @@ class Shortage:
             return False
         roomy = [peer for peer, state in group.policy.tenure.peers.items() if not state.is_full]
         has_quorum = is_quorum(core.membership, [core.config.node, *roomy])
+        # `share_bytes` is 0 when our own disk has no room for clients' writes.
         return not self._store.space.share_bytes or not has_quorum
 
     def _shorten_history(self, group: GroupRuntime, now: int) -> None:
@@ -155,6 +161,7 @@ class Shortage:
         if core.hands_over or group.applied < core.log.last_index:
             return
         if size > GAIN_BYTES_MIN and 2 * size >= self._size(group):
+            # Drop at most one step. Keep a little, because a limit of 0 would mean "no change" (`encode_noop`).
             kept = max(GAIN_BYTES_MIN // 8, size - HISTORY_STEP_BYTES)
             group.shorten_history(kept, now)
             group.say(f"the disk is full: compacting the history from {size:,} to {kept:,} bytes")

@@ -24,7 +24,10 @@ _WRITES_PER_GROUP: Final = 3
 
 @dataclass(slots=True)
 class SyncQueue:
-    """The estimate of one node. It rises at once, and falls when the queue has been shorter for as long."""
+    """Estimates how long a write waits in one node's queue of syncs.
+
+    The estimate rises at once. It falls only at the end of a *period*: an election timeout plus the estimate.
+    """
 
     records_max: int = 0
     """The most records per sync; 0: no limit."""
@@ -36,8 +39,10 @@ class SyncQueue:
     is_measured: bool = field(default=False, kw_only=True)
     """Whether any settings so far could form a queue. Until then, a turn need not call `check`."""
     wait_ns: int = 0
+    """The estimate."""
     _longest_ns: int = 0
     _since: int = NEVER
+    """When the present period began. `_longest_ns` is the longest wait within it."""
 
     def configure(self, policy: SyncPolicy, added_ns: int, disk: Disk | None, groups: int) -> None:
         """Compute the delay of each sync from the log's policy, the added time `added_ns`, and the emulated disk.
@@ -48,6 +53,7 @@ class SyncQueue:
         self.records_max = policy.records_per_job
         self.delay_ns = 1000 * policy.gather_us + added_ns
         if disk is not None:
+            # Each sync writes at least one page.
             self.delay_ns += disk.sync_ns + disk.busy_ns(PAGE_BYTES)
             if disk.is_limited and policy.commit == "buffered":  # a vote syncs all buffered data
                 self.delay_ns += BACKLOG_NS_MAX // SYNCS_AHEAD
@@ -68,7 +74,8 @@ class SyncQueue:
             self.wait_ns = 0
             self._longest_ns = 0
         elif age_ns is not None:
-            # A working disk syncs in less than this. Smaller changes are not worth a pass over all groups.
+            # A quarter of a timeout serves twice. It is the longest that a sync of a working disk takes. And the
+            # estimate is rounded down to a multiple of it, because each change costs a pass over all groups.
             step_ns = timeout_ns // 4
             explained_ns = max(0, min(age_ns, self._wait_ns_max(groups, step_ns)))
             explained_ns -= explained_ns % step_ns
@@ -88,5 +95,6 @@ class SyncQueue:
             syncs += _WRITES_PER_GROUP * groups // self.records_max  # those for elections
         wait_ns = syncs * (self.delay_ns + sync_ns)
         if self.disk is not None:
+            # The log shares the disk with two other writers, so its queued bytes may take three times as long.
             wait_ns += _WRITERS * self.disk.busy_ns(self.queued_bytes)
         return wait_ns

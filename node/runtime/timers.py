@@ -74,6 +74,9 @@ def _retimed(
         heartbeat_ns=timers.heartbeat_ms * MS,
         election_ns_min=timers.election_ms_min * MS,
         election_ns_max=timers.election_ms_max * MS,
+        # Usually a broken connection also starts an election, and idle groups quiesce. `timers_only` turns both off: in
+        # slow motion, so that people can watch the timers run out, and for group 0 (which holds the keys) of a cluster
+        # that imitates etcd, where only a timeout reveals a dead leader.
         timers_only=tempo != "fast" or (elects_as_etcd and config.group == 0),
         stretches=rules.stretches,
         silent_bytes_max=rules.silent_bytes_max,
@@ -82,5 +85,6 @@ def _retimed(
 
 def _preferring(tempo: Tempo, rules: Rules, config: PolicyConfig) -> PolicyConfig:
     """Return a policy's configuration with the preferred leaders. At a slow pace, leadership stays where it is."""
+    # Unless a knob names the leaders, fall back to the node that the user has chosen, if any.
     chosen = (config.preferred,) if config.is_chosen else ()
     return replace(config, keeps_leader=tempo != "fast", leader_nodes=rules.leader_nodes or chosen)

@@ -73,7 +73,9 @@ class Writes:
         self._commit_delay = CommitDelay()
         self._hold_below_bytes = 0
         self._is_rationed = False
+        """The arguments of the latest `hold`, with which backpressure slows the proposals."""
         self._proposed_requests = 0
+        """How many requests, or pieces of requests, the batches in `proposed` contain."""
         self._retries = Retries()
         self._core = core
         self._proposer = proposer
@@ -81,6 +83,7 @@ class Writes:
         self._replies = replies
         self._meter = shared.meter
         self._pending = shared.pending
+        """What waits in all groups of the node, for the limit that they share."""
         self._has_ledger = shared.has_ledger
 
     # ---- settings --------------------------------------------------------------------------
@@ -146,13 +149,14 @@ class Writes:
             return Status.BUSY
         unproposed = self.backlog.bytes + size
         uncommitted = unproposed + core.leadership.uncommitted_bytes
-        # All nodes may share the disk, and each writes the batch once. A write that waits for no other
-        # is exempt: it could never be smaller, so BUSY would make its client repeat it for ever.
+        # Uncommitted writes must fit our share of the disk, because all nodes may store them on the same disk.
+        # A write with nothing ahead of it is exempt: waiting cannot help, so its client would repeat it for ever.
         ahead_of_last = uncommitted - len(requests[-1].body)
         if ahead_of_last and uncommitted > disk_share:
             return Status.BUSY
         if not core.accepts(unproposed) or store.queued_bytes + unproposed > QUEUED_BYTES_MAX:
             return Status.BUSY
+        # The limit that all groups share. `total` stays 0 on a node with one group.
         total = self._pending.write_bytes
         if total and is_exhausted(QUEUED_BYTES_MAX, total=total, own=ahead_of_last):
             return Status.BUSY
@@ -216,9 +220,11 @@ class Writes:
         index_max = FOREVER
         if self.writes_max:
             index_max = min(core.commit, core.durable_index) + self.writes_ahead
+        # Backpressure holds the backlog until it has grown to this size.
         is_held = backlog.bytes < self._hold_below_bytes
         while backlog.clients and core.log.last_index < index_max and not core.hands_over:
             is_renewal = False
+            # Under backpressure, a lease renewal goes first, in a batch of its own. Other writes may have to wait.
             if (is_held or self._is_rationed) and not self._lease_is_ending(now):
                 is_renewal = self._prefer_renewal(now)
                 if not is_renewal:

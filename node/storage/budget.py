@@ -42,8 +42,9 @@ class DiskBudget:
         self.check_at = 0
         """When the next `check` is due (ns)."""
         self.share_bytes = 0
+        """How much this node may keep for later, or accept at once: an eighth of `_room_bytes`."""
         self.write_bytes_max = 0
-        """Half of what a follower accepts, because the other nodes write too."""
+        """The largest write that a leader accepts: half of what a follower accepts, as other nodes write too."""
 
     def check(self, now: int) -> None:
         """Measure the free space, update the limits, and schedule the next check."""
@@ -88,9 +89,11 @@ class DiskBudget:
         log = self._log
         if self._room_bytes > ROOMY_BYTES and not log.disk_full:
             return QUEUED_BYTES_MAX - log.queued_bytes
+        # A sixteenth of the log's reserve stays free for the records that release log, and so free space.
         kept_for_releases = log.reserve_bytes // 16
         allowed = (self._emergency_bytes() - kept_for_releases) // 2
         if not log.disk_full:
+            # Take only a quarter, because the other nodes may store the same entries on this disk.
             share_of_spare = max(SMALL_BYTES, self._space.spare // 4)
             share_of_disk = min(share_of_spare, self._space.free // 4)
             allowed = max(allowed, share_of_disk)
@@ -105,6 +108,7 @@ class DiskBudget:
         if self._log.waits_for_space:
             return 0
         kept_for_elections = self._log.reserve_bytes // 4
+        # A follower accepts half of the emergency space (`takes_bytes`), and half of that is a quarter.
         return max(0, self._emergency_bytes() - kept_for_elections) // 4
 
     def _emergency_bytes(self) -> int:

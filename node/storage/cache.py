@@ -91,12 +91,14 @@ class BatchCache:
         """Index the batches that recovery found. They stay on disk."""
         self._log = log
         self._groups: dict[GroupId, _GroupSlots] = {}
+        """For each group, one `Slot` per batch, which says where that batch is."""
         self._cached: deque[Slot] = deque()
         """The order of eviction, oldest first."""
         self._cached_bytes = 0
         self._released_count = 0
         """How many cached batches were released since the last `_evict_dropped`."""
         self._copies: Copies | None = None
+        """The batches that `append_again` is copying, until the copies are durable."""
         for number, found in recovered.groups.items():
             group = GroupId(number)
             slots = _GroupSlots()
@@ -200,6 +202,7 @@ class BatchCache:
         slots = self._groups.get(group)
         if slots is None or not slots.segments:
             return 0
+        # Segments are reused in order, so the group's oldest one keeps all later ones too.
         return self._log.head_number - min(slots.segments)
 
     @property

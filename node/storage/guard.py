@@ -89,6 +89,7 @@ class LogGuard:
         """Held while the note is written: by the log's thread, or by the main thread when it creates a
         new file."""
         self._noted = self.known_end
+        """The highest position that we have given to the note."""
         self._gone_at: int | None = None
         """When the note was first found missing."""
         self._synced_segment = 0
@@ -98,6 +99,7 @@ class LogGuard:
         self.check_at = 0
         """When `check` is due (ns)."""
         self._watch = SegmentWatch("the node")
+        """Notices if somebody deletes the file that the log is written to."""
 
     @property
     def remedy(self) -> str:

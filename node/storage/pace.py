@@ -23,7 +23,10 @@ _RECENT_SYNCS: Final = 8
 
 
 class SnapshotPace:
-    """The piece size for one snapshot. `logged` is the total of the bytes that the node's logs have written."""
+    """Chooses how many bytes of one snapshot are written between two syncs.
+
+    `logged` is the total of the bytes that the node's logs have written.
+    """
 
     def __init__(self, logged: int) -> None:
         self.piece_bytes = PIECE_BYTES_MIN
@@ -52,7 +55,8 @@ class SnapshotPace:
             min(self._recent_s) / 2,  # the disk may have become slower since its best time
             self._idle_s,  # the longer the logs are idle, the less likely a piece delays them
         )
-        # Under any load, this snapshot must end before the next one is due.
+        # This snapshot must end before the next one is due, which is when the log has grown by `LOG_STATES` (3) times
+        # the state. So write at least 1 byte of the state for every 3 bytes by which the log grows.
         bytes_to_keep_up = log_growth // LOG_STATES
         wanted = max(PIECE_BYTES_MIN, int(self._best_bytes_per_s * target_s), bytes_to_keep_up)
         self.piece_bytes = min(wanted, PIECE_BYTES_MAX)

@@ -34,7 +34,7 @@ class PieceWindow:
         self._asked = 0
         """The offset of the next request."""
         self._requests: dict[int, _Request] = {}
-        """By offset."""
+        """The pieces that were requested and are not written yet, by their offsets."""
         self._piece_bytes = piece_bytes
 
     @property

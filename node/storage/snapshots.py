@@ -92,6 +92,7 @@ class OperationThread:
         self._logged = logged
         self._pace = SnapshotPace(0)
         self._unsynced = 0
+        """The bytes that were written since the last sync."""
         self._queue: queue.SimpleQueue[tuple[Sequence[Operation], Done | None] | None] = (
             queue.SimpleQueue()
         )
@@ -171,21 +172,24 @@ class SnapshotWriter:
     """How the name of the file ends until the snapshot is complete."""
 
     def __init__(self, store: SnapshotStore, group: GroupId, place: LogStart) -> None:
-        """Use `SnapshotStore.begin`."""
+        """Begin the snapshot of `group` that ends at `place`. Callers use `SnapshotStore.begin`."""
         self._store = store
         self._group = group
         self._place = place
         self._name = _file_name(group, place.index)
         self._temporary = self._name + self._unfinished
         self._offset = 0
+        """Where the next bytes go in the file."""
         self._chunks = 0
         self._crc = 0
+        """The number of chunks so far, and the CRC over their CRCs. Both go into the trailer."""
         self._failed: Exception | None = None
         self._queued = 0
         self._written = 0
+        """The totals of the bytes that were given to the runner, and that it has dealt with."""
         self._unsynced = 0
         self._borrowed = 0
-        """Bytes of the file that came from the reserve."""
+        """On a full disk, the reserve file becomes this file (`node.storage.reserve`). This is its size then, or 0."""
         self.done: SnapshotDone | None = None
         """See `SnapshotSink.done`. Set on the runner's thread."""
         self._begin()
@@ -255,6 +259,7 @@ class SnapshotWriter:
 
     def drop(self) -> None:
         """Give up, and remove what was written."""
+        # A fetched snapshot has no file until its first piece has arrived.
         if self._offset:
             operations = self._store.reserve.discard(self._temporary, self._borrowed)
             self._store.runner.run(operations, None)
@@ -373,6 +378,7 @@ class SnapshotStore:
         self.wake = wake
         self.on_read: Callable[[int, int], None] | None = None
         """Gets the bytes that were read of a `newest` snapshot, and its size."""
+        # An earlier process may have left unfinished snapshots.
         for name in fs.listdir(directory):
             if name.endswith(".tmp"):
                 self.reserve.reclaim(name)
@@ -428,6 +434,7 @@ class SnapshotStore:
                     f"{self._directory}/{_file_name(group, released)}", "the snapshot is missing"
                 )
             return None
+        # The names are sorted, so the last one has the highest index.
         loaded = self._load(names[-1], group)
         if loaded.place.index < released:
             raise SnapshotError(
@@ -454,6 +461,7 @@ class SnapshotStore:
             stored = [other for other in os.listdir(self._directory) if _NAME.fullmatch(other)]
         except FileNotFoundError:
             return False
+        # The index in a name is padded with zeros, so a newer snapshot has a greater name.
         return any(_group_of(other) == group and other > name for other in stored)
 
     def fault_of(self, name: str, group: GroupId) -> Exception | None:
@@ -556,6 +564,7 @@ def open_snapshot(file: ReadFile, path: str) -> tuple[SnapshotHeader, Loaded]:
     membership = None
     if header.version >= _MEMBERSHIP_SINCE:
         try:
+            # The first chunk holds the membership, and the caller gets only the chunks after it.
             membership = unpack_membership(next(chunks, b""))
         except ValueError as error:
             raise SnapshotError(path, str(error)) from None
@@ -569,6 +578,7 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
     chunk_count = 0
     try:
         while True:
+            # What follows is a chunk's header or the longer trailer, so read enough for either.
             head = file.pread(_TRAILER.size, offset)
             if len(head) < _CHUNK.size:
                 raise SnapshotError(path, f"truncated at byte {offset}")

@@ -30,11 +30,13 @@ class StallMeter:
         has_written = written_bytes != self._written_bytes
         self._written_bytes = written_bytes
         is_waiting = self._log.queued_bytes > 0 or self._syncs.is_syncing()
+        # The stall is counted anew after progress, while the log is idle, and at the first update.
         if has_written or not is_waiting or not self._progress_at:
             self._progress_at = now
         # One write to a slow emulated disk may take seconds. The disk's work on it is progress too.
         if emulated is not None and emulated.is_on:
             if emulated.worked_until_ns > self._worked_until_ns:
                 self._progress_at = now
+            # The disk's work may reach into the future. Count it only up to now, so that the rest is progress later.
             self._worked_until_ns = min(emulated.worked_until_ns, emulated.clock())
         self.stalled_ns = now - self._progress_at

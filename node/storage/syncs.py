@@ -68,6 +68,7 @@ class ForcedSyncs:
 
     def is_syncing(self) -> bool:
         """Tell whether the log is syncing completed writes: for a forced sync, or because syncs are on again."""
+        # Every completed write is durable already.
         if self._unsynced_at is None or self._log.durable > self._unsynced_at:
             return False
         return bool(self._held) or self._log.policy.commit != "buffered"
@@ -88,6 +89,7 @@ class ForcedSyncs:
         """
         must_sync = False
         for write in writes:
+            # One group's need is enough, but the loop goes on to record every group's last term.
             if not handle.synced and not must_sync:
                 last_term = self._last_terms.get(write.group, 0)
                 must_sync = needs_sync(write, last_term, self.always_synced)
@@ -117,6 +119,7 @@ def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> boo
     """
     if write.hard_state is not None or write.group in always:
         return True
+    # The write contains the first entry of a term.
     if write.append and write.append[-1].meta.term != last_term:
         return True
     return any(map(_may_have_reserved_key, write.append))

@@ -156,8 +156,11 @@ class SnapshotTransfer:
         self._piece_bytes = piece_bytes
         self._is_crossing = is_crossing
         self.lent: dict[NodeId, _Lent] = {}
+        """For each peer that fetches a snapshot from us, the file that we keep open for it."""
         self._offered_at = NEVER
+        """When any leader last offered us a snapshot."""
         self._backoffs: dict[GroupId, _Backoff] = {}
+        """For each group whose last fetch failed, its pause before the next attempt."""
         self._begin_at = NEVER
         """Until then no group fetches, because a failed attempt has used the network."""
         self.refusal = ""
@@ -301,6 +304,7 @@ class SnapshotTransfer:
             self._failed(SnapshotDone(fetch.group, fetch.place, error), now)
             return
         is_first_piece = not fetch.size
+        # Unless the first piece is the whole file, take the space now, so that a full disk fails the fetch early.
         if is_first_piece and fetch.got < part.size:
             fetch.sink.allocate(part.size)
         fetch.heard_at = now
@@ -319,6 +323,7 @@ class SnapshotTransfer:
         fetch = self.fetch
         if fetch is None or fetch.finished:
             return []
+        # Finishing makes the sink remove its file and report the error.
         if fetch.sink.failed:
             self._finish(fetch)
             return []
@@ -396,6 +401,7 @@ class SnapshotTransfer:
         # An attempt that failed at its first piece has cost nothing, so other groups need not wait.
         cost_ns = now - fetch.began_at if fetch.got > FIRST_BYTES else 0
         last_pause_ns = self._backoffs.get(done.group, _NO_BACKOFF).pause_ns
+        # After a long attempt, pauses may grow to ten times its length, so that failures use little of the network.
         pause_ns_max = max(RETRY_NS_MAX, SLOW_RETRY_FACTOR * cost_ns)
         pause_ns = min(max(RETRY_NS_MIN, 2 * last_pause_ns), pause_ns_max)
         self._backoffs[done.group] = _Backoff(pause_ns, now + pause_ns)
