@@ -184,8 +184,7 @@ class MeteredLinks:
             frame = _Frame(_Key(peer, kind, group), channel, parts, self._arrive)
             self._begin(frame.key, now)
             if not self._nic.receive((peer, channel), sum(map(len, parts)), frame, took_ns=took_ns):
-                # The NIC is full and has dropped the frame, so undo `_begin`.
-                self._end(frame.key)
+                self._cancel(frame.key)  # the NIC is full and has dropped the frame
 
     def _follow_term(self, append: Append) -> None:
         """If an Append begins a new term, drop its group's older Appends from the NIC. Receivers would refuse them."""
@@ -234,6 +233,13 @@ class MeteredLinks:
             now = self._nic.clock()
             if self._waiting[key].popleft() < now:
                 self._note_slow(key, now)
+            if not self._waiting[key]:
+                del self._waiting[key]
+
+    def _cancel(self, key: _Key) -> None:
+        """Undo the latest `_begin` of a flow."""
+        if key.kind:
+            self._waiting[key].pop()
             if not self._waiting[key]:
                 del self._waiting[key]
 

@@ -46,3 +46,15 @@ def test_both_ends_know_of_a_slow_frame_until_a_cut_or_a_kill_drops_it(nic, end)
     assert pair.crossing_after(1) == [end == "none"] * 2
     assert pair.crossing_after(3) == [False, False]
     assert len(pair.links[2].arrived) == (end == "none")
+
+
+def test_a_frame_that_a_full_nic_drops_leaves_the_earlier_frame_late():
+    pair = Pair("in:10kB/s")
+    pair.links[1].send("data", 2, [bytes(40_000)], Relay(0, 1, 2, 0, ()))
+    pair.crossing_after(1)
+    (deadlines,) = pair.links[2]._waiting.values()
+    before = list(deadlines)
+    pair.links[2]._nic.receive = lambda *_, **__: False
+    pair.links[1].send("data", 2, [bytes(100)], Relay(0, 1, 2, 0, ()))
+    pair.crossing_after(1)
+    assert list(deadlines) == before
