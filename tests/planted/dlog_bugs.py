@@ -61,7 +61,7 @@ TRANSACTION_BUGS: dict[str, Edit] = {
     "a lock is rolled back although its primary has committed": (Transaction._resolve, "key, other, primary.commit_of(other)", "key, other, None"),
     "a rolled back transaction commits": (Transaction.commit, "row.commit_of(self._id) is not None", "True"),
     "a late prewrite ignores the rollback record": (Transaction._prewrite, "(self._start, self._id) in row.rollbacks", "False"),
-    "a commit ignores the readers": (Transaction.commit, ", *reads)", ")"),
+    "a commit ignores the readers": (Transaction.commit, ", *reader_starts)", ")"),
     "commit wait is too short": (Timestamps.take, "self._skew_ms + 1", "0"),
 }  # fmt: skip
 SETTINGS_BUGS: dict[str, Edit] = {

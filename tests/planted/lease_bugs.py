@@ -17,7 +17,7 @@ BUGS = {
     if state.is_storing_vote and"""),
     ],
     "a lease survives an offer of the leadership": [  # raft-rs#234, etcd-io/raft#99
-        (Leadership.replicate, "self.offered = True", "pass"),
+        (Leadership._advance_transfer, "self.offered = True", "pass"),
     ],
     "a restart forgets its promise": [(State.keep_earlier_promise, "self.promise(now)", "pass")],  # tikv#15035
     "a broken connection ends the promise": [
@@ -28,7 +28,7 @@ BUGS = {
 at = self.reads._leased_at; self.confirm_reads(); self.reads._leased_at = at if at == self.reads._leased_at else now"""),
     ],
     "a lease allows for no drift": [(Core.read_by_lease, "context, self.lease_ns,", "context, self.promise_ns,")],
-    "any round gives a lease": [(PendingReads.confirmed, "if lease:", "if True:")],
+    "any round gives a lease": [(PendingReads.confirmed, "if proven.is_lease:", "if True:")],
     "a lease survives a membership change": [(Leadership.set_membership, "self.reads.end_lease()", "pass")],
     "the old membership confirms a round": [
         (Leadership.confirm_reads, "quorum_reached(self._membership,", "quorum_reached(Membership(self._config.voters),"),
@@ -44,7 +44,7 @@ at = self.reads._leased_at; self.confirm_reads(); self.reads._leased_at = at if 
     "a new leader reads before its first commit": [  # etcd#7331
         (leader.start_read_round, " or state.log.term_at(state.commit) != state.term", ""),
     ],
-    "a follower's rounds begin anew": [(PendingReads.__init__, "self.round = life", "self.round = 0")],
+    "a follower's rounds begin anew": [(PendingReads.__init__, "self.round = incarnation", "self.round = 0")],
 }  # fmt: skip
 
 
