@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import pytest
 from kafka import errors
+from msgspec.structs import replace
 
 from node.dlog.refusals import Problem
 from tests.cluster.services.kafka.batches import NOT_LEADER, plain
@@ -155,6 +156,17 @@ def test_batches_without_a_producer_id_overlap_only_at_a_local_sequencer(
     assert not any(future.done() for future in futures)
     desk.replicates = True
     assert [desk.end(future)["base_offset"] for future in futures] == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("acks", "batches"), [(1, 3), (0, 1)])
+def test_batches_overlap_only_if_their_producer_would_repeat_them(desk, acks, batches):
+    desk.configure(replication=replace(desk.known.log.replication, n=1, w=1))
+    desk.replicates = False
+    for number in range(3):
+        desk.begin(plain(b"%d" % number), acks=acks)
+    pause = desk.loop.sleep(100 * MS)
+    desk.run_until(lambda: pause.done)
+    assert desk.sequencer.next_offset == batches
 
 
 def test_overlapping_batches_without_a_producer_id_are_not_repeated_in_a_new_term(desk):
