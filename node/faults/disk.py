@@ -195,7 +195,7 @@ class DiskFaults:
 
     def hits(self) -> dict[int, int]:
         """Return how often each recent fault took effect, by its number."""
-        return {report.fault.number: report.hits for report in self._board.reports()}
+        return {report.fault.number: report.bites for report in self._board.reports()}
 
     def name_hits(self) -> None:
         """Print each numbered fault that has taken effect.
@@ -203,7 +203,7 @@ class DiskFaults:
         The first effect was printed when it happened, but the output of a failing program may have buried that line.
         """
         for report in self._board.reports():
-            if report.hits and report.fault.number:
+            if report.bites and report.fault.number:
                 say(f"disk fault: {_report_line(report)} (fault {report.fault.number})")
 
     def apply(self, args: Mapping[str, Any], log: Log | None) -> dict[str, Any]:
@@ -326,8 +326,10 @@ def _end(text: str) -> None:
 
 def _report_line(report: FaultReport) -> str:
     """Describe a fault in one line: how often it took effect, and how long it still lasts."""
-    times = "1 time" if report.hits == 1 else f"{report.hits:,} times"
-    outcome = f"took effect {times}, last at the {report.where}" if report.hits else "had no effect"
+    times = "1 time" if report.bites == 1 else f"{report.bites:,} times"
+    outcome = (
+        f"took effect {times}, last at the {report.where}" if report.bites else "had no effect"
+    )
     stands = f"{report.left_ms / 1000:.1f} s left" if report.left_ms else "over"
     return f"{report.fault.kind}: {report.fault}: {outcome} ({stands})"
 
@@ -336,8 +338,8 @@ def _encoded(report: FaultReport) -> dict[str, Any]:
     return {
         "kind": report.fault.kind,
         "text": str(report.fault),
-        "bites": report.hits,
-        "bit_ago_ms": report.hit_ago_ms,
+        "bites": report.bites,
+        "bit_ago_ms": report.bit_ago_ms,
         "left_ms": report.left_ms,
         "where": report.where,
     }

@@ -160,4 +160,4 @@ def test_a_fault_that_is_set_in_the_middle_of_a_sync_strikes_at_its_end(busy: Bu
     with busy.during("sync", sync):
         busy.board.set(DiskFault("at", 600_000, times=1, point=f"{directory}.sync.after"))
     [report] = busy.board.reports()
-    assert report.hits == 1
+    assert report.bites == 1

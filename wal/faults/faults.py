@@ -118,8 +118,8 @@ class FaultReport(msgspec.Struct, frozen=True):
     """The state of a fault: the proof that it took effect, or that it did not."""
 
     fault: DiskFault
-    hits: int
-    hit_ago_ms: int
+    bites: int
+    bit_ago_ms: int
     """Time since it last took effect; -1: never."""
     left_ms: int
     """0: it is over."""

@@ -55,7 +55,7 @@ def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
     assert file.size() == 0
     file.pwritev([b"x"], 0)
     [report] = rig.board.reports()
-    assert (report.hits, report.hit_ago_ms, report.left_ms) == (1, 0, 0)
+    assert (report.bites, report.bit_ago_ms, report.left_ms) == (1, 0, 0)
     assert report.where == "write of a"
     assert not rig.board.armed, "a fault that is over costs nothing"
     assert rig.told == [f"fail: {report.fault}; it took effect at the write of a"]
@@ -100,7 +100,7 @@ def test_a_fault_expires_by_itself(rig: Rig) -> None:
 def test_a_fault_that_never_bit_is_reported_so(rig: Rig) -> None:
     rig.board.set(DiskFault("fail", 100, on="sync"))
     [report] = rig.board.heal()
-    assert (report.hits, report.hit_ago_ms) == (0, -1)
+    assert (report.bites, report.bit_ago_ms) == (0, -1)
 
 
 def test_a_full_disk_takes_its_quota_a_prefix_and_no_file(rig: Rig) -> None:
@@ -271,7 +271,7 @@ def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
         assert not done.wait(0.001)
     assert not done.wait(0.02)
     [report] = board.heal()
-    assert report.hits == 1
+    assert report.bites == 1
     assert done.wait(20)
     thread.join()
 
