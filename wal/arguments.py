@@ -86,7 +86,8 @@ def as_number(name: str, value: object) -> float:
 def as_count(name: str, value: object) -> int:
     """Return a size or a count as an integer.
 
-    The user may write it as a float, such as 1e6, which is rounded up. Infinity becomes `sys.maxsize`.
+    The user may write it as a float, such as 1e6, which is rounded up. Infinity becomes `sys.maxsize`. An `int` is
+    returned unchanged, even if it is negative, so the caller must check its range.
     """
     if isinstance(value, float) and value >= 0:
         return math.ceil(min(value, sys.maxsize))

@@ -116,7 +116,7 @@ def check_whole_batches(
     records that are still in it. The queued records are newer, so they are searched first.
     """
     kind, group, count, term, index, size = fields
-    # A batch must begin at this index. A release names the last index before it.
+    # `boundary` is where a batch must begin. A release removes `index` too, so its boundary is the next index.
     boundary = index if kind in (_BATCH, _TRUNCATE) else index + 1
     # Outside the live entries there are no batches to split.
     if boundary not in live:

@@ -36,7 +36,7 @@ class Deleter:
         self._fs = fs
         self._directory = directory
         self.pending: deque[str | ReadFile] = deque()
-        """Names to delete and files to close. Each stays here until it is done. The disk's size bounds them."""
+        """Names to delete and files to close, oldest first. Each stays here until it is deleted or closed."""
         self.failure: OSError | None = None
         """The error of a failed deletion or directory sync. Once it is set, the thread never starts again."""
         self._changed = threading.Condition()

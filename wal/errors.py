@@ -81,9 +81,9 @@ class LostLogError(CorruptLogError):
     """The log ends before the position that its owner knows to be durable. Nothing was changed."""
 
     def __init__(self, directory: str, reason: str = "the log is gone"):
-        """Take what is missing. The owner adds what to do about it."""
+        """Describe the loss in `directory`. `reason` says what is missing."""
         super().__init__(directory, 0, reason)
-        # Replace the parent's message, which advises verifying the log. Here the owner gives the advice.
+        # Drop the parent's advice to run "wal verify". The program that owns the log adds its own advice.
         self.args = (f"{directory}: {reason}",)
 
 

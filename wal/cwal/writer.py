@@ -127,7 +127,8 @@ class CwalWriter:
     def append_all(self, batch: Sequence[Buffer]) -> int:
         """Write entries with as few writes as possible; return the offset of the first.
 
-        Raises as `append` does. Then some entries may have been written, and must be ignored.
+        Raises CwalError for an empty entry, PoisonedLogError if all copies have failed, and DiskFullError. After the
+        last two, the file may hold some of the entries, but the caller must not rely on any of them.
         """
         batch = as_bytes_list("entries", batch)
         if self._options.empties == "damage" and not all(len(data) for data in batch):
@@ -286,7 +287,7 @@ class CwalHandle:
     __slots__ = ("_done", "error", "offset")
 
     def __init__(self) -> None:
-        """Create a pending one."""
+        """Create the handle of an entry that is not written yet."""
         self.offset = -1
         """Offset of the entry, once it is durable."""
         self.error: Exception | None = None

@@ -32,13 +32,13 @@ class EmulatedDisk:
         self.is_cold = True
         """Whether reads take time. After `warm`, all files count as cached."""
         self.worked_until_ns = 0
-        """The end of the latest wait, perhaps in the future. A disk that works is slow, but not stalled."""
+        """When the work booked so far ends, perhaps in the future. Until then, the disk is slow and not stalled."""
         self._model = CachedDisk(Disk())
         self._store_ns = 0
-        """How long a `Store` usually takes."""
+        """A moving average of how long the host's real sync takes."""
         self._lock = threading.Lock()
         self._syncing: dict[Hashable, Work] = {}
-        """Syncs of one file share their work, because each must wait for the pages that another is writing."""
+        """File → the work of its running syncs. They share it, because each must also wait for the others' pages."""
 
     @property
     def disk(self) -> Disk:

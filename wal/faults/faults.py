@@ -159,15 +159,19 @@ class FaultBoard:
         end: Callable[[str], None] = lambda _: signal.raise_signal(signal.SIGKILL),
         tell: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Take a monotonic clock (ns), what kills the process, and what to call when a fault first takes effect."""
+        """Start without faults. `clock` returns monotonic time in ns.
+
+        `end` kills the process when a fault demands it. `tell` announces the first effect of each fault. Both are
+        called with a line of text that describes the event.
+        """
         self.armed = False
         """Whether any fault may be active, or a disk is emulated. Every operation reads this first, without the lock."""
         self.has_faults = False
-        """`armed` without the emulated disk."""
+        """Whether a fault, a sync delay or an observer is set. Unlike `armed`, this ignores the emulated disk."""
         self.on_armed: Callable[[bool], None] = lambda _: None
-        """Is told `armed` under the lock, and after `emulate`, for operations that run in another process."""
+        """Called under the lock with each recomputed value of `armed`, so that another process can be told."""
         self.usual_place = ""
-        """If set, the points of this directory also cover every directory that has no points of its own."""
+        """A directory name such as "wal", or empty. A directory without points of its own uses this one's points."""
         self.hits = 0
         """How often any fault has taken effect since the start."""
         self.hit_ns = -1
@@ -175,9 +179,9 @@ class FaultBoard:
         self.has_lied = False
         """Whether any sync was skipped since the start."""
         self.sync_delay_us = 0
-        """What every sync takes in addition. It is a property of the disk, so no healing ends it."""
+        """The extra time that every sync takes. It is a property of the disk, so `heal` does not reset it."""
         self.emulated = EmulatedDisk()
-        """The disk below the faults. No healing changes it either."""
+        """Slows all operations to the speed of an emulated disk. `heal` does not reset it either."""
         self._clock = clock
         self._end = end
         self._tell = tell

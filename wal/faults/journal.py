@@ -87,10 +87,10 @@ class Inode:
     __slots__ = ("below", "handles", "journal", "path", "pending", "size")
 
     def __init__(self, path: str, below: File | None) -> None:
-        """Begin with the content below; None: a new file."""
+        """Start with an empty journal over the real file `below`, which is None for a new file."""
         self.path = path
         self.below = below
-        """None until its name is durable."""
+        """The real file. A new file has None here until its directory is synced."""
         self.journal: list[Entry] = []
         """The changes that a read must apply over the real file, oldest first."""
         self.size = 0 if below is None else below.size()
@@ -98,7 +98,7 @@ class Inode:
         self.handles = 0
         """How many times the file is open."""
         self.pending = below is None
-        """Whether a change of its name is not synced."""
+        """Whether the file was created or renamed since the last sync of its directory."""
 
     def read(self, length: int, offset: int) -> bytes:
         """Return a range as a reader sees it: the real file's bytes, with all journal entries applied in order."""

@@ -126,7 +126,7 @@ class MemoryFile:
     """A `wal.filesystem.TunedFile` over an inode. It ends with its process."""
 
     def __init__(self, disk: MemoryDisk, path: str, mode: FileMode) -> None:
-        """Use `MemoryDisk.open`."""
+        """Open the existing file at `path` on `disk`. Callers get one from `MemoryDisk.open`."""
         self.inode = disk.find(path)
         self.path = path
         self._disk = disk
@@ -250,13 +250,13 @@ class MemoryDisk:
         self.capacity: int | None = None
         """Bytes that fit on the disk; None: no limit."""
         self.can = _ALL
-        """See `capabilities`."""
+        """The optional I/O features that this disk claims to support, such as O_DIRECT."""
         self.before: Callable[[str, str], None] = _nothing
-        """Called before every change: see the module's text."""
+        """Called with the operation's name and the path before every change. It may raise to inject a fault."""
         self.changes = 0
-        """Changes that were started."""
+        """How many changes were started, including those that failed."""
         self.syncs = 0
-        """Syncs of files."""
+        """How many times a file was synced."""
         self.handles: set[MemoryFile] = set()
         """Open files."""
         self.locked: set[str] = set()

@@ -91,7 +91,7 @@ class WriteBackFile:
     __slots__ = ("_dsync", "_fs", "_inode")
 
     def __init__(self, fs: WriteBackFilesystem, inode: Inode, mode: FileMode) -> None:
-        """Use `WriteBackFilesystem.open`."""
+        """Wrap `inode`, which holds the file's journal. Callers get one from `WriteBackFilesystem.open`."""
         self._fs = fs
         self._inode = inode
         self._dsync = mode.dsync
@@ -171,8 +171,8 @@ class WriteBackFilesystem:
         self._weight = 0
         """The bytes of unsynced data that all journals hold in memory."""
         self.on_moment: Callable[[Moment], None] = lambda _: None
-        """Called within `power_off` if there is something to lose. To cut the power, it must end the
-        process."""
+        """Called under the lock after a write and before a sync, while a power cut would lose something. To cut the
+        power at that moment, the callback ends the process."""
 
     # ---- Filesystem ------------------------------------------------------------------------
 
