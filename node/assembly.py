@@ -126,10 +126,10 @@ class Member:
             election_ns_max=self.election_ms_max * MS,
             hold_bytes_max=self.hold_bytes_max,
             incarnation=self.incarnation,
-            # These imitations of etcd concern only group 0, which holds its keys: followers learn of a commit at once,
-            # and (below) only a timeout, not a broken connection, starts an election.
+            # As in etcd, followers learn of a commit at once. Only group 0 does this, because it holds etcd's keys.
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
+            # Whether only a timeout, and not a broken connection, starts an election.
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
             message_batches_max=self.append_batches,
         )
@@ -173,7 +173,8 @@ def member_of(config: NodeConfig, incarnation: int) -> Member:
             shares_trailing=not config.retain_bytes,
         ),
         compression=CODECS[config.compression],
-        # The no-op carries the history's limit and the revision of an empty map, which is 1 in etcd.
+        # A new leader's no-op entry gives all replicas two settings: the size limit of the key history, and the
+        # revision of an empty store (1 with etcd's API, else 0).
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),
         dlog_groups=config.dlog_groups,
         incarnation=incarnation,
@@ -325,8 +326,9 @@ class _GroupFactory:
     def _hurry_first_election(self, core: Core, now: int) -> None:
         """Shorten the first election timeout of a new group, which has no leader that it could disturb.
 
-        A gateway may have made the timeouts long; then scale this one down to the default range. Otherwise a group
-        with keys skips nine tenths of the minimum timeout. A negative `postpone` moves the timer earlier.
+        A cluster that serves etcd's or Kafka's API (`has_gateway`) may have long timeouts. Then scale this one down to
+        the default range, `ELECTION_MS`. Otherwise, a group that holds keys skips nine tenths of the minimum timeout,
+        and other groups keep their timeout. A negative `postpone` moves the timer earlier.
         """
         member = self._member
         usual_ms_min, usual_ms_max = ELECTION_MS

@@ -107,7 +107,10 @@ class Timers(NamedTuple):
         return Timers(*(ms * SLOW_PACE for ms in self))
 
     def bridge_to(self, other: Timers) -> Timers:
-        """Return timers that work beside both: the shorter heartbeat interval, and the longer timeouts."""
+        """Return timers for the change from these to `other`: the shorter heartbeat interval and the longer timeouts.
+
+        While the nodes change one by one, these cause no needless election, whichever timers a peer has.
+        """
         return Timers(
             min(self.heartbeat_ms, other.heartbeat_ms),
             max(self.election_ms_min, other.election_ms_min),
@@ -257,7 +260,8 @@ class NodeSettings:
         """Return Raft's timers at the normal or the slow pace.
 
         A cluster that serves etcd's API uses etcd's election timeouts, as adjusted by `realistic` and
-        `failover_ms`. That does not apply if the user has chosen the timeouts, or if the pace is or was slow.
+        `failover_ms`. That does not apply if the user has chosen the timeouts, or if slow motion applies:
+        `slow` is the pace that is asked for, and `self.slow` is the pace at which the cluster began.
         """
         has_own_timeouts = (self.election_ms_min, self.election_ms_max) != ELECTION_MS
         is_chosen = slow or self.slow or self.keeps_timers or has_own_timeouts

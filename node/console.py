@@ -23,8 +23,8 @@ def say(text: str) -> None:
 def shortened(text: str, bytes_max: int) -> str:
     """Return a text with at most `bytes_max` bytes in UTF-8. A longer one is cut after a word, with "…".
 
-    A path is never cut in the middle: the text may tell people to delete it, and half a path is
-    another path.
+    Cutting at a space keeps paths whole. That matters because the text may tell people to delete a path, and half a
+    path names another file. Only a first word that exceeds the limit by itself is cut in the middle.
     """
     whole = text.encode(errors="replace")
     if len(whole) <= bytes_max:

@@ -174,10 +174,12 @@ class JobBuilder:
         segment = self._chain.begin_segment(self._policy)
         operations += segment.operations
         if segment.uses_spare and self._pool.reserve_bytes:
-            # The segment reuses an existing file. Stay within its allocated space, and leave some for a full disk.
+            # The segment begins in a spare file, whose allocated space is the log's reserve for a full disk. Limit this
+            # job, so that it neither extends the file nor uses up that reserve.
             self.segment_end = self._reserve.opening_end()
         self._head.add_frame(segment.checkpoint.record(), buffers)
-        # Before the first segment, `durable_before` is 0. The position then advances without any sync.
+        # If the durable position advances, the operations sync the previous segment. The exception is the log's first
+        # segment, where it jumps from 0 to the segment's start without a sync.
         syncs_previous = durable_before > 0 and segment.durable > durable_before
         return segment.durable, int(syncs_previous)
 

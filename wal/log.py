@@ -207,7 +207,8 @@ class Log:
         self._saves_reserve = options.saves_reserve
         """Whether to leave out the SEAL record at a clean stop if the disk is full and little of the reserve is
         left."""
-        self.look_at_disk()  # before the driver, which prepares space at once
+        # Fit the segment size to the free space first, because the driver begins to allocate files when it starts.
+        self.look_at_disk()
         # No thread can start while Python exits, so the caller then writes ("inline").
         driver_name: DriverName = "inline" if is_finalizing() else self.policy.driver
         make_driver = options.make_driver or _DRIVERS[driver_name]
@@ -259,8 +260,8 @@ class Log:
             runner = JobRunner(committer, io, options.clock)
             log = cls(fs, directory, lock, runner, options=options, missing=missing)
             undo.callback(log._driver.close)
-            # Normally each start writes an OPEN record. An existing log (`found.number` is its last segment) only syncs
-            # instead if its owner wants to save the last of the reserve.
+            # Each start writes an OPEN record, unless the owner wants to save a low reserve. Then a sync replaces the
+            # record. A new log (`found.number` is 0) always writes it, which creates the first segment.
             if options.saves_reserve and found.number and log.is_reserve_low:
                 log.flush(OWN_RECORD)  # an OPEN record at each start would use up the reserve
             else:
@@ -317,7 +318,7 @@ class Log:
         return handle, first
 
     def insist(self, records: Sequence[Record], on_queued: Callable[[], None]) -> AppendHandle:
-        """Queue records even if the queue is full. They are not checked for damage, so only `wal` may use this.
+        """Queue records even if the queue is full. Use this only for records that `wal` itself has made.
 
         Once the records are queued, `on_queued` is called, before any of them is written. That happens even if a
         Ctrl-C interrupts this call. If nothing was queued, it is not called.
@@ -337,7 +338,8 @@ class Log:
     def withdraw(self, error: WalError) -> bool:
         """If the log waits for disk space, fail the queued batches and flushes with `error`, and wake their callers.
 
-        Return whether there were any. `Committer.withdraw` says when this is safe.
+        Return whether there were any. This is safe only if each batch was appended alone, and no other queued record
+        refers to a queued batch. A log of `open_wal` meets both conditions.
         """
         victims: list[AppendHandle] = []
 
@@ -480,7 +482,7 @@ class Log:
     def is_reserve_low(self) -> bool:
         """Whether less than an eighth of the reserve is left; for a log without a reserve, whether the disk is full.
 
-        The rest should then be kept for a release record that frees a segment.
+        While this is true, the owner should write only release records that free a segment.
         """
         if not self.reserve_bytes:
             return self.disk_full

@@ -176,7 +176,8 @@ class PipelineDriver:
                 # A closing log passes None, so that the committer does not wait for more records.
                 now_ns = None if self._closing else runner.clock()
                 job = runner.committer.next_job(now_ns)
-                # At exit, Python waits for this flag. It stays False while any job is still being written or synced.
+                # `has_job` is true while any job is being written or synced. The exit handler (`wal.shutdown`) waits
+                # until `_is_sleeping` is set, so that Python does not stop a thread in the middle of a job.
                 self._is_sleeping = not runner.committer.has_job
                 if job is not None:
                     return job

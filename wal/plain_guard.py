@@ -67,7 +67,7 @@ class FileGuard:
         try:
             self._watch.check(self._log)
             with suppress(OSError):  # the log works without a bookmark
-                # This also creates the bookmark file if it is missing.
+                # Make sure that the bookmark file is open. If it is missing, create it with this content.
                 self._bookmark.open(self._bookmark_now())
         except LostLogError as error:
             self.failure = error

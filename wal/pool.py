@@ -53,7 +53,8 @@ class SparePool:
         """Maximum length of a segment. It is below the policy's value while the disk has little space. Any thread may
         change it, through `fit`."""
         self.fill_step_bytes = policy.fill_step_bytes
-        """How many bytes the current segment's file grows by at a time. It is the reserve's size without room."""
+        """How many bytes the current segment's file grows by at a time; only `reserve_bytes` while the disk has no
+        room."""
         self.has_room = True
         """Whether the disk has free space for the writes of clients."""
         self.bytes = 0

@@ -113,7 +113,8 @@ def read_frames(
     chunk_start = 0
     offset = start
     expected_sequence: int | None = None
-    padded = 8  # the length of the last frame, with its padding
+    # The length of the last frame with its padding. Before the first frame, it is the alignment of frames.
+    padded = 8
     crc = checksum.function()
     while offset + FRAME_BYTES_MIN <= size:
         # The file is read in chunks. Fetch the next one if this frame's headers are not wholly in the current one.

@@ -66,7 +66,7 @@ class RecordQueue:
         """
         new_items: list[Queued] = []
         new_bounds: dict[int, tuple[int, int]] = {}
-        # Group → the headers of its queued records. `new_items` and `new_bounds` apply only if all records pass.
+        # Group → the headers of its queued records, which a truncation, release or copy is checked against.
         unwritten: dict[int, list[Fields]] = {}
         is_copy = handle.again
         for record in handle.records:
@@ -86,7 +86,8 @@ class RecordQueue:
                     new_bounds[group] = (released, next_index + count)
                 else:
                     new_bounds[group] = bounds_after(fields, released, next_index)
-                    # Copies change no batch, so one search of the queue serves all copies of a group.
+                    # Collect the group's queued records anew for each truncation or release. For copies once is
+                    # enough, because a copy adds nothing to that list.
                     if not is_copy or group not in unwritten:
                         unwritten[group] = _new_records_of(group, chain(self.items, new_items))
                     live = range(released + 1, next_index)

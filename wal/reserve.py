@@ -151,12 +151,13 @@ class Reserve:
     def _next_record_fits(self) -> bool:
         """Tell whether the next record fits into prepared space, in the current segment or in a spare file.
 
-        A record may use only half of what is left. The rest is for terms and votes after the next start.
+        A record may use at most half of all prepared space, so that a restarted node can still store its term and vote.
         """
         size = self._next_bytes()
         if 2 * size > self.ahead:
             return False
-        # It fits into the current segment, or into a spare file with 1/32 of the reserve left after a batch.
+        # The record must fit into one file: the current segment, or else the next spare. In the spare, a batch must
+        # leave 1/`_CRAMPED_SHARE` of the reserve free.
         return self._head.offset + size <= self.prepared_end() or self._fits_spare(_CRAMPED_SHARE)
 
     def _move_release_to_front(self) -> bool:
@@ -221,7 +222,6 @@ class Reserve:
         self._write_bytes = queued_bytes or self._write_bytes
         self._segment_bytes = pool.segment_bytes
         next_bytes = self._next_bytes()
-        # The whole reserve should be prepared, and half of it must remain after a large write.
         half_reserve = pool.reserve_bytes // 2
         # Half of the reserve must remain after the next write, and at least the whole reserve must be prepared. With a
         # reserve of 2 MiB, a small write wants 2 MiB ahead, and a write of 5 MiB wants 6 MiB.

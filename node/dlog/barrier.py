@@ -36,7 +36,7 @@ class ReadBarrier:
         self._followed = -1
         """The index of group 0 at which the node last read the catalog and the members."""
         self._turned = Signal()
-        """Fires in every turn of the node, so that `confirm` checks its conditions again."""
+        """Fires in every turn (iteration) of the node's event loop, so that `confirm` checks its conditions again."""
 
     @property
     def is_awaited(self) -> bool:

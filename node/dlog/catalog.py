@@ -158,7 +158,8 @@ class LogSpec(_Topic, frozen=True):
     def promises(self, members: Nodes) -> Promises:
         """Compute how many failures the log tolerates, by trying all sets of failed nodes.
 
-        A sequencer also needs a majority of the `members`, for Raft.
+        A sequencer needs a Raft majority of the `members`, so writes, failovers and reads tolerate at most a minority.
+        `seal` in the result counts something else: the nodes of the node set that must answer to seal an epoch.
         """
         everyone = set(members)
         minority = (len(members) - 1) // 2

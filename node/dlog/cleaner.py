@@ -164,7 +164,7 @@ class Cleaner:
                 break
             progress.cleanable = progress.closed.popleft()
         end, totals = progress.cleanable
-        # The old segments hold the bytes added since the last pass (dirty), plus the bytes that this pass left.
+        # Below `end` lie the bytes that no pass has seen (`dirty`), and those that the last pass kept (`left`).
         dirty = totals.size - progress.cleaned
         if dirty > rules.dirty_ratio * (dirty + progress.left):
             left = await self._run_pass(storage, known, log, end)
@@ -246,7 +246,8 @@ async def _compact(
 ) -> int:
     """Remove the superseded records below an offset, newest first. Return how many bytes are left there.
 
-    Of the batches above that offset, only the transaction markers are needed.
+    A record is superseded if a newer one has the same key. Batches above `below` stay unchanged. The pass visits them
+    only to note their transaction markers, which say whether the older records of a transaction were committed.
     """
     keys = _Keys()
     left = 0

@@ -158,7 +158,7 @@ State = dict[int, tuple[int, int, bytes, int, int, tuple[tuple[int, int, int, in
 def state_of(found: Recovered) -> State:
     """Summarize a log as a value for comparison: each group's hard state, compaction point and list of batches.
 
-    The positions of the batches are left out, so a rewritten log equals its original. So are empty groups.
+    Empty groups and the positions of batches are left out, so that a rewritten log compares equal to its original.
     """
     state: State = {}
     for number, log in sorted(found.groups.items()):

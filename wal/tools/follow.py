@@ -59,7 +59,7 @@ class Follower:
         self._uid: int | None = None
         """The id in all frames of that segment, which tells them from stale ones; None until a frame was read."""
         self._seen = -1
-        """Position of the newest frame that was returned. Reading begins with it."""
+        """Position of the newest frame that the caller has. The next read begins at that frame, but skips it."""
         if behind is not None:
             self._number = number_of_position(behind.position)
             self._offset = offset_of_position(behind.position)

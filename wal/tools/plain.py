@@ -131,9 +131,9 @@ class _Salvage:
         self._directory = directory
         self._found = Remains()
         self._known_end = 0
-        """Up to here, the bookmark tells both indexes."""
+        """The position in the bookmark. Its last and trimmed index cover all frames before it; 0 without a bookmark."""
         self._unknown_bytes = 0
-        """Unreadable bytes behind the newest frame that tells the last index."""
+        """Unreadable bytes after the newest frame that gives the last index. They may hold records with higher ones."""
 
     def run(self) -> Remains:
         """Read the bookmark and all frames. Return the owner, the intact batches, and the trimmed and last index."""

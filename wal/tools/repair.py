@@ -323,7 +323,8 @@ def _salvage_plain(
 def _before_gap(live: list[BatchRef], found: Remains) -> list[BatchRef]:
     """Return the leading batches of `live` that follow the trimmed index without a missing record."""
     next_index = found.trimmed + 1
-    # If the damage may hide a later trim, records missing before the first batch do not count as a gap.
+    # The damage may have destroyed the record of a later trim. Records that are missing before the first batch may then
+    # have been trimmed on purpose, so they do not count as a gap.
     if live and found.is_trim_in_doubt:
         next_index = live[0].base_index
     for place, ref in enumerate(live):

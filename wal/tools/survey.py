@@ -241,7 +241,11 @@ class _Sample(GroupLog):
             GroupLog.place(self, ref)
 
     def _move(self, ref: BatchRef) -> None:
-        """Note the index of a batch that was copied. Check the copy only in the second pass, which keeps originals."""
+        """Handle the copy of a batch, in either pass of `recover_sparsely`.
+
+        The first pass has forgotten the original, so it only notes the index. The second keeps the original, and
+        checks the copy against it.
+        """
         self.named.add(ref.base_index)
         # `kept` is empty in the first pass.
         if self.kept:
