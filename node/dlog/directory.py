@@ -39,13 +39,14 @@ class DlogDirectory:
         self._disk = disk
         self._wake = wake
         self.policy = config.wal
-        """With which the log opens. That may be long after the start."""
+        """The settings for opening the log. They may be changed until the first call of `storage` opens it."""
         self._path = config.data_dir / DLOG_DIRECTORY
         self._guarded = config.data_dir.with_suffix(f".{DLOG_DIRECTORY}")
         """The path from which the guard derives the name of its own file. That file is outside the log's directory."""
         self._guard: LogGuard | None = None
         self._storage: Storage | None = None
-        # Open the log also if only the guard's file is left, because that reports the log as lost.
+        # Calling `storage` opens the log. Do that at once if an earlier process had one. If only the guard's file is
+        # left, the call raises StartError, because the log is lost.
         if self._path.exists() or end_path(self._guarded).exists():
             self.storage()
         self.has_records = self._storage is not None and self._storage.live_bytes > 0

@@ -79,7 +79,7 @@ class PartitionState(Value, frozen=True):
         return self.epochs[-1] if self.epochs and self.epochs[-1].end is None else None
 
     def epoch_at(self, offset: int) -> Epoch | None:
-        """Return the first epoch that ends after an offset."""
+        """Return the epoch that contains `offset`, or the oldest one if that is trimmed. None: all end before it."""
         return next(
             (epoch for epoch in self.epochs if epoch.end is None or offset < epoch.end), None
         )

@@ -69,7 +69,7 @@ def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
     offsets = []
     for item in items:
         with contextlib.suppress(ValueError, TypeError, IndexError, OverflowError, RecursionError):
-            # Any client can write these keys; `raftdeck dlog groups` reports that.
+            # Any client can write these keys, so they may be malformed. `raftdeck dlog groups` reports such keys.
             # Match the parts after "/dlog/groups/NAME/".
             match bytes(item.key).split(b"/")[4:]:
                 case [b"generation"]:

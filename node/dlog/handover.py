@@ -74,7 +74,8 @@ class Handovers:
         self._appends[group] += change
         group.core.note_busy(is_busy=self._appends[group] > 0)
         if group.core.hands_over:
-            self._loop.request_turn()  # in which the transfer goes on
+            # A leadership transfer may be waiting for this count. Raft continues it in the next turn.
+            self._loop.request_turn()
         self._answered.fire()
 
     async def drain(self, group: GroupRuntime) -> None:

@@ -100,8 +100,8 @@ class SparseCounter:
     def take(self, count: int = 1) -> range:
         """Return `count` consecutive unused numbers. Raises `IdError`.
 
-        If too few are reserved, first reserve another block on disk: at least `count` numbers, and otherwise no
-        more than the limit allows.
+        If too few are reserved, skip them and reserve a new block on disk. The block is shortened to end at the limit,
+        but always has room for `count` numbers. If even those would pass the limit, the call fails.
         """
         if count < 1:
             raise ValueError("count must be at least 1")
@@ -189,7 +189,10 @@ class Snowflake:
     def __init__(
         self, worker: int, mark: Mark, wall_ms: Callable[[], int], window_ms: int = 1_000
     ) -> None:
-        """No other generator may use `worker` now. The mark is written once in `window_ms`."""
+        """Create the generator for the number `worker`, which no other running generator may use.
+
+        `mark` stores the durable time. Each write sets it `window_ms` ahead, so one write serves that long.
+        """
         if not 0 <= worker < 1 << TWITTER.worker_bits or window_ms < 1:
             raise ValueError("the worker must be from 0 to 1023, and the window at least 1 ms")
         self._worker = worker

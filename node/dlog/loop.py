@@ -108,9 +108,11 @@ class Loop:
         first_number: int = 1,
         is_crossing: Callable[[int], bool] = lambda _: False,
     ) -> None:
-        """`send` gets node, number and request. An earlier process must not have used these numbers.
+        """Create a loop that sends each request by calling `send(node, number, request)`.
 
-        No request to a node times out while messages are still crossing a narrow link to or from it.
+        Requests are numbered from `first_number` on. Choose it above the numbers of any earlier process, so that a
+        late reply to that process matches no request. `is_crossing(node)` tells whether a message to or from the
+        node is still crossing a slow link. While one is, the timeouts of requests to that node are extended.
         """
         self.now = 0
         self.allowance_ns: Callable[[int], int] | None = None
@@ -264,7 +266,8 @@ class Loop:
     def ask(self, node: int, request: Request, timeout: int, reply_bytes: int = 0) -> Future[Reply]:
         """Send a request once, and return its future reply. After the timeout, that is `Problem.SILENT`.
 
-        The expected `reply_bytes`, or else the request's payload, extend the timeouts on emulated hardware.
+        On emulated hardware, timeouts grow with the bytes in flight. This request counts as `reply_bytes`, the
+        expected size of its reply, or as the size of its payload if `reply_bytes` is 0.
         """
         size = reply_bytes or len(getattr(request, "payload", None) or b"")
         self._bytes_asked += size

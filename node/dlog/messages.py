@@ -348,7 +348,8 @@ def encode(number: int, message: Request | Reply) -> tuple[Buffer, Buffer]:
 def refuse_read(parts: Sequence[Buffer]) -> Sequence[Buffer]:
     """Replace an encoded reply that carries records (`Batches`) with a small BUSY failure.
 
-    The client then asks again. Any other message, or one that cannot be decoded, is returned unchanged.
+    This saves memory when too many replies wait to be sent, and the client asks again. Any other message, or one
+    that cannot be decoded, is returned unchanged.
     """
     try:
         number, reply = decode(*parts)

@@ -34,7 +34,8 @@ class Proposals:
         is written at the end of the turn, or at once if it has grown large.
         """
         group = self._groups.of(partition)
-        self._loop.request_turn()  # in which Raft sends the entry
+        # Raft has already run in this turn, so it needs another one to send the new entry.
+        self._loop.request_turn()
         if term_led(group) != term or group.core.hands_over:
             return False
         packed = pack_state(state)

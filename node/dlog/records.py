@@ -126,7 +126,10 @@ _HEAD: Final = msgspec.msgpack.Decoder(Head)
 
 
 def pack(content: Sequence[Record | None] | Head) -> bytearray:
-    """Encode a payload or a head. With the length in front, `wal` and its tools see one entry."""
+    """Encode a batch's records, or its head, as a u32 length followed by msgpack.
+
+    The write-ahead log frames its entries in the same way, so its tools can read the result as one entry.
+    """
     packed = bytearray(_LENGTH_BYTES)
     _ENCODER.encode_into(content, packed, _LENGTH_BYTES)
     packed[:_LENGTH_BYTES] = (len(packed) - _LENGTH_BYTES).to_bytes(_LENGTH_BYTES, "little")

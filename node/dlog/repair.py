@@ -60,7 +60,8 @@ class Repair:
         self.repaired = 0
         """How many records this repair has copied from other nodes."""
         self.has_begun = False
-        """Whether the members are confirmed. A node that replays old ones must not copy for them."""
+        """Whether `run` has confirmed that the list of members is current. A restarted node first replays older
+        lists from its Raft log, and would fetch the wrong copies if it relied on them."""
         self._host = host
         self._storage = storage
         self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)

@@ -95,7 +95,10 @@ class StatusReporter:
         )
 
     def _has_had_logs(self) -> bool:
-        """Tell whether the node has seen a catalog or records. The catalog may be newer than the last poll."""
+        """Tell whether this node has stored records, or knows a catalog (the list of logs in group 0).
+
+        The storage starts only once a periodic poll has found either. So also look for the catalog directly.
+        """
         if self._storage_node.is_started:
             return True
         return not self._catalog.root.is_loading and self._catalog.item() is not None

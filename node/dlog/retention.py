@@ -113,8 +113,8 @@ class Retention:
     def _has_work(self) -> bool:
         """Tell whether a search for expired records is worthwhile.
 
-        With a time limit, it is whenever the partition has records. With only a size limit, the partition must
-        exceed the limit, and must have grown or got new settings since the last search.
+        With a time limit, any record may have expired, so search whenever the partition has records. With only a
+        size limit, search if the partition exceeds it, and its size or settings have changed since the last search.
         """
         log = self._known.log
         if log.retain_s:

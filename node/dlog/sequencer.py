@@ -196,7 +196,7 @@ class Sequencer:
         self._unconfirmed_at: int | None = None
         """Since when `_confirm` has been waiting for group 0; None while it is not waiting."""
         self._refused_at = NEVER
-        """When a batch last found no space or no copyset, unless one was released since."""
+        """When a batch was last refused for lack of disk space or live nodes. Releasing a batch resets it to NEVER."""
         self._repair_target = _RepairTarget()
         self._is_spreading = False
         """Whether the task of `spread_copies` is running."""
@@ -504,7 +504,8 @@ class Sequencer:
         """Tell whether a new epoch on `up` would cover the regions more evenly, or a node has changed its region."""
         regions = self._host.regions
         placement = self._state.epochs[-1].placement
-        # These lists count a copyset's nodes in each region, the largest count first. A smaller list is more even.
+        # Count a copyset's nodes in each region, the largest count first. The more even spread then compares as
+        # lower: 1, 1, 1 comes before 2, 1.
         current = region_counts(placement.copysets[0], regions)
         possible = region_counts(self._choose_placement(up).copysets[0], regions)
         return possible < current or placement.has_moved(regions)

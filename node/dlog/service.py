@@ -93,7 +93,8 @@ class Dlog:
 
         self.node: int = raft.detector.node
         # Request numbers begin above `incarnation`, so that a late reply to an earlier process matches no request. A
-        # request does not time out while a parcel is still crossing a slow link to or from its node.
+        # request does not time out while a parcel is still crossing a slow link to or from its node. `(Parcel, 0)`
+        # selects those messages by their type and Raft group, which is 0 for every parcel.
         self.loop = Loop(
             self._send, ports.incarnation + 1, lambda node: raft.is_crossing(node, (Parcel, 0))
         )

@@ -103,16 +103,16 @@ class Storage:
         self._copies: dict[int, dict[int, list[_Copy]]] = {}
         """By partition and epoch, in the order of the offsets."""
         self._on_disk: deque[_Copy] = deque()
-        """In the order of the log, with the dead ones that are not released yet."""
+        """All copies in the order of the log, including the dead ones whose space is not freed yet."""
         self._live_in: Counter[int] = Counter()
-        """Bytes by segment. They must move before it can be released."""
+        """The live bytes in each segment. `collect` must rewrite them elsewhere before that segment can be freed."""
         self._dead_bytes = 0
         self._check_at = 0
         """When `turn` next looks at the free space."""
         self._writing: dict[tuple[int, int, int], Future[None]] = {}
         """The batches that are being written, by partition, epoch and offset."""
         self.awaited: dict[tuple[int, int, int], Head] = {}
-        """The batches among them that a sequencer has sent."""
+        """The heads of the batches in `_writing` that came from a sequencer, and not from repair or compaction."""
         self.written_bytes = 0
         self._states: dict[int, PartitionState | None] = {}
         """The committed state of each partition; None if its log was removed."""
@@ -446,8 +446,8 @@ class Storage:
         The log frees only its oldest segments. So while too many bytes are dead, this moves the oldest live
         batches to the end of the log.
 
-        Up to one segment more than the live bytes may stay dead, or less if the disk is nearly full. Nothing is
-        freed while a backup holds the files.
+        It stops once the dead bytes exceed the live bytes by at most one segment. On a nearly full disk, it goes
+        further. Nothing is freed while a backup holds the files.
         """
         while True:
             if self._dead_bytes and self._is_held():

@@ -94,8 +94,8 @@ class StorageNode:
             if self.storage is not None:
                 self.storage.follow(partition, None)
         if self.storage is not None and partitions and not self.storage.live_bytes:
-            # Free the files at once. A shared cluster deletes the catalog next, and after a restart
-            # the node would find records that no catalog lists.
+            # No live record is left, so free the files at once. The catalog may be deleted next, as when tests reuse
+            # a cluster. A restart would then find the old records without the catalog that marks them as removed.
             self._host.loop.spawn(self.storage.collect())
 
     def has_space(self, size: int) -> bool:

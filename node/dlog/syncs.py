@@ -37,12 +37,12 @@ class Syncs:
 
     def __init__(self, host: Host, partition: int) -> None:
         self.problem = ""
-        """Why a sync does not end."""
+        """Why the current sync keeps failing, for the status; empty if none is failing."""
         self._host = host
         self._id = partition
         self._start = 0
         self._end = 0
-        """The released offsets from `_start` to here may lack W durable copies."""
+        """The released records with `_start` ≤ offset < `_end` may lack W durable copies."""
         self._wanted = 0
         """The highest offset up to which `request` has asked for a sync."""
         self._is_over = False

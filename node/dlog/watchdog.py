@@ -134,7 +134,9 @@ class Watchdog:
 
     def _obstacles(self) -> Iterator[tuple[GroupRuntime, object]]:
         """Yield each group that waits for something, with a value that changes when the group makes progress."""
-        if _lags(self._root):  # then we may not even know the partitions
+        # Group 0 lists the partitions. While this node lags there, it may lack some of their sequencers, so every
+        # group that it leads counts as waiting.
+        if _lags(self._root):
             yield from (
                 (group, (group.core.term, self._root.applied)) for group in self._led_groups()
             )

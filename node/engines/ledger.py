@@ -171,7 +171,8 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._written_end = self.end
         """The file's present size. It is less than `end` while batches wait in the backlog."""
         self.keeps_backlog = False
-        """Whether a batch waits in memory if the disk is full. Only for an owner whose log has it."""
+        """Whether a batch waits in memory if the disk is full. A crash loses such a batch, so set this only if the
+        caller can replay it from its own log."""
         self._backlog = Backlog(directory, self._append)
 
     @property
