@@ -154,10 +154,9 @@ class DiskFaults:
     """The disk of one node, with its faults. Everything durable uses `filesystem`."""
 
     def __init__(self, config: NodeConfig, disk: TunableFilesystem) -> None:
-        """Wrap `disk` in a filesystem that injects faults, and activate the fault that waits for this start, if any.
+        """Wrap `disk` in a filesystem that injects faults. If a fault was ordered before this start, activate it.
 
-        In power-loss mode, unsynced data stays in a cache in memory, so that a simulated power cut can lose it. The
-        board holds the active faults.
+        In power-loss mode, unsynced data stays in a cache in memory, so that a simulated power cut can lose it.
         """
         self._config = config
         self._disk = disk

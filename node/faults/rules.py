@@ -302,7 +302,7 @@ class FaultRules:
 
         The caller drops the message if there are any.
         """
-        # No fault has delayed this message, and cuts drop only those that were delayed by one.
+        # A message that no fault has delayed left at once, so a later cut cannot catch it.
         if not transit.waits:
             return set()
         now = self.true_ns()

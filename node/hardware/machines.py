@@ -102,8 +102,8 @@ class Hardware:
 def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
     """Return how much time the slowest emulated hardware may add to a write of `size` bytes.
 
-    The write makes one round trip to the leader and one to its followers. The leader's NIC carries a copy
-    for each node, and a disk may get as many bytes from each node.
+    The estimate adds up the worst case of three parts: two round trips (client to leader, and leader to followers),
+    one copy of the write per node through the slowest NIC, and the same bytes plus two syncs on the slowest disk.
     """
     total_bytes = nodes * size
     nic_rates = [

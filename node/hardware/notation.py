@@ -120,8 +120,7 @@ def split_clauses(text: str) -> dict[str, str]:
 def join_clauses(clauses: Mapping[str, str]) -> str:
     """Join values by selector into a setting: {"all": "A", "n3": "B"} gives "A;n3=B".
 
-    The value for all nodes comes first. If there is none, "none" takes its place before other clauses, and without
-    other clauses the result is empty.
+    The value for all nodes comes first, and defaults to "none": {"n3": "B"} gives "none;n3=B". A lone "none" gives "".
     """
     general = clauses[ALL] if _is_given(clauses.get(ALL, "")) else ""
     others = [f"{selector}={value}" for selector, value in clauses.items() if selector != ALL]

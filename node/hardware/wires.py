@@ -276,7 +276,8 @@ class SharedWire[T]:
             if begin < end - taken_ns:
                 self._gaps.append((begin, end - taken_ns))
         passed = found_ns * self._rate // SECOND
-        # `occupy` counts the time as busy and moves `free_ns` on. But this time is over, so go back first.
+        # Count the used idle time as busy in the device's statistics. `occupy` also adds it to `free_ns`, which must
+        # not move for work in the past, so subtract it first.
         self._device.free_ns -= found_ns
         self._device.occupy(self._device.free_ns, passed, found_ns)
         return passed

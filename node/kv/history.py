@@ -64,9 +64,10 @@ class History:
         return self._lingering[0].events[0].item.mod_revision if self._lingering else self.kept_from
 
     def tick(self, now: int) -> None:
-        """Drop about DROPPED_BYTES_MAX of lingering pages, once GRACE_MS have passed since we saw a compaction.
+        """Expire lingering pages by the node's own clock. `now` is in ns.
 
-        `now` is the node's own time in ns. Pages linger only after the first call, because nothing else expires them.
+        The first call that sees a new compaction starts a wait of GRACE_MS. After that wait, each call drops about
+        DROPPED_BYTES_MAX of the oldest lingering pages.
         """
         if self._noticed_compaction_ms != self.compacted_ms:
             self._noticed_compaction_ms = self.compacted_ms

@@ -301,7 +301,8 @@ class State:
             if lease:
                 pending[numbered(ATTACHED, lease) + key] = _ATTACHED
             pending[name] = item
-            # Beyond the limit, `end_batch` drops all events. Until then they would keep old values in memory.
+            # Once the old values overflow the history, `end_batch` will drop all events of this batch. So record no
+            # more of them, because each keeps an old value in memory.
             if old_bytes < history_room:
                 add_event(KeyEvent(item, old))
         key_bytes = sum(map(len, keys))
@@ -368,8 +369,8 @@ class State:
         for first in range(0, len(names), STEP_WORK):
             part = names[first : first + STEP_WORK]
             if isinstance(self.engine, MemoryEngine):
-                # A crash loses this engine entirely, so it may take a part of the batch early.
-                # Pending puts of these keys must not bring them back at the commit.
+                # Delete directly in the engine, before the commit. That is safe, because this engine never survives a
+                # crash. Also turn any pending puts of these keys into deletes, or the commit would bring them back.
                 self.engine.batch(zip(part, repeat(None)))
                 self.pending.update(dict.fromkeys(self.pending.keys() & part))
             else:

@@ -64,7 +64,10 @@ def is_silent(state: PolicyState, now: int) -> bool:
 
 
 def _is_in_the_way(state: PolicyState, now: int) -> bool:
-    """Tell whether this leader cannot commit, while its followers and the voters that it cannot reach might."""
+    """Tell whether this leader blocks the group: it cannot commit, but the other nodes might under a new leader.
+
+    They might if the followers that can write form a quorum together with the voters that this leader cannot reach.
+    """
     core = state.core
     tenure = state.tenure
     membership = core.membership

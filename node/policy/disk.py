@@ -37,7 +37,7 @@ def _compare_space(state: PolicyState, now: int) -> None:
 
 
 def _compare_speed(state: PolicyState, now: int) -> None:
-    """Record in `level_at` that our disk keeps up, unless a quorum of the followers is ahead of it.
+    """Set `level_at`, the last time at which our disk kept up, to `now` unless a quorum of followers is ahead.
 
     A follower is ahead if it has stored entries that our disk has not synced yet. If our disk has stalled and no
     quorum is ahead, the disks have stalled together; count each such stall once in `shared_stalls`.

@@ -120,9 +120,10 @@ def _transfer(
 def deadline_of(state: PolicyState, transfer: Transfer) -> int:
     """Return the time at which the leader gives up a leadership transfer.
 
-    An urgent transfer gets one election timeout. Any other also gets the time that the target needs to catch up,
-    counted from the last progress of the earlier writes. Waiting for those costs nothing, because new writes would
-    queue behind them even without a transfer.
+    An urgent transfer gets one election timeout from its beginning. For any other, that timeout starts when the target
+    should have caught up, and not before `wait_until`. The target's lag is counted from `moved_at`, when the writes
+    from before the transfer last made progress. Waiting for those writes costs nothing, because new writes would queue
+    behind them even without a transfer.
     """
     timeout_ns, lag_ns = state.tenure.peers[transfer.target].transfer_times
     timeout_ns = max(timeout_ns, state.core.timeouts.high)
@@ -137,8 +138,8 @@ def _end_failed(state: PolicyState, now: int) -> Reason | None:
 
     Return the transfer's reason if it has timed out; else None.
 
-    The failure is counted against the target. If the attempt was harmless, the backoff before the next one is
-    shortened.
+    The failure is counted against the target. The backoff before the next attempt is shortened in two cases: the
+    transfer was for a membership change, or a preferred node has declined it.
     """
     core = state.core
     transfer = state.tenure.leadership.transfer

@@ -15,9 +15,11 @@ def change(
 ) -> None:
     """As the leader, begin to change the membership to `wanted`. The caller repeats this until the change is done.
 
-    The group must not be quiescent. If the wanted voters lack a quorum without the `silent` nodes, the change only
-    counts as waiting. `down` are the nodes known to be dead or frozen, which a node cannot tell from a cut link by
-    itself. If a quorum remains without those, another leader may succeed, and `wanted_may_run` records that.
+    The group must not be quiescent. `silent` are the nodes that this leader does not hear. If the wanted voters lack a
+    quorum without them, the change is only marked as waiting.
+
+    `down` are the nodes that are known to be dead or frozen. Any other silent node may be cut off only from us. So if
+    the wanted voters have a quorum without `down`, set `wanted_may_run`, which lets another leader try the change.
     """
     voters = set(wanted.voters)
     present = state.core.membership

@@ -63,7 +63,7 @@ def _moves_under_load(state: PolicyState) -> bool:
     config = state.config
     if not config.leader_nodes or config.keeps_leader or state.core.membership.outgoing:
         return False
-    # True if the preferred node comes from `--preferred-leader`, and not from a separate list of leader nodes.
+    # `leader_nodes` is either a list that the user gave, or defaults to the one node of `--preferred-leader`.
     is_default = config.is_chosen and state.preferred_nodes == (config.preferred,)
     if is_default and state.tenure.is_requested:
         # A leader that the user has requested gives way to `--preferred-leader` only when the group is idle.
@@ -88,9 +88,10 @@ def _is_fit(state: PolicyState, node: NodeId, now: int) -> bool:
     core = state.core
     peer = state.tenure.peers[node]
     gave_up_for_disk = core.cause.reason is Reason.DISK and core.cause.leader == node
-    # A slow disk delays all answers at the beginning of a term, so only a second entry shows its speed.
+    # The node proves its recovery by storing two entries of our term. The first proves nothing, because a slow disk
+    # delays all answers at the beginning of a term.
     has_stored_twice = core.log.term_at(peer.progress.match - 1) == core.term
-    # A chosen node can keep up as a follower and still fail under a leader's load, so it always waits.
+    # That proof is not enough for one of the user's `leader_nodes`, which must also bear a leader's load.
     has_recovered = has_stored_twice and not state.config.leader_nodes
     is_slow = peer.is_slow or (gave_up_for_disk and not has_recovered)
     if is_slow and now < state.tenure.leadership.since + _SLOW_UNITS * state.config.transfer_ns:

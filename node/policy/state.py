@@ -168,9 +168,10 @@ class PolicyState:
     """The core of a group, and what its policy knows besides."""
 
     def __init__(self, core: Core, config: PolicyConfig | None = None) -> None:
-        """Begin with a node that has applied everything.
+        """Create the policy's state for the group of `core`.
 
-        The caller sets `applied` and `own_lags` afterwards, and clears `is_preferred_unfit`.
+        `applied` and `own_lags` begin with placeholders that report no lag. The runtime replaces them with the state
+        machine's applied index and the node's shared `OwnLags`.
         """
         self.core = core
         self.config = config or PolicyConfig()

@@ -112,10 +112,11 @@ class AdminVerbs:
         )
 
     def _with_current_timers(self, verb: Verb) -> Verb:
-        """Return a verb that first postpones held timers.
+        """Wrap `verb`, so that the Raft timers are brought up to date before it runs.
 
-        Otherwise a held timer would seem to have run since the last turn, and a timer that the verb sets would be
-        postponed by the wait before it.
+        A *hold* is a fault that freezes the timers while the clock runs on. `update_timers` freezes them by postponing
+        each one by the time since its previous call. Without a call here, the verb would see timers that have run since
+        the last turn, and a timer that it sets would later be postponed by time that passed before it was set.
         """
 
         def run(args: Mapping[str, Any], now: int) -> Any:

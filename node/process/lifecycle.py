@@ -27,7 +27,7 @@ class NodeProcess:
         loop: MainLoop,
         opened: contextlib.ExitStack,
     ) -> None:
-        """`opened` closes the sockets and ends the threads."""
+        """Take the parts of an opened node. `close` unwinds `opened`, which closes the sockets and ends the threads."""
         self.stop = loop.stop
         self._start = start
         self._parts = parts
@@ -46,11 +46,12 @@ class NodeProcess:
         An error of the log or of a storage engine is raised to the caller.
         """
         recovered = self._start.recovered
-        # `number` is 0 for a new log, and a clean stop seals the log. The policy "buffered" means that syncs are off.
+        # A log that existed before (`number` > 0) is sealed only if the node stopped cleanly. After a crash with syncs
+        # off ("buffered"), this node may have lost acknowledged writes.
         was_stopped_uncleanly = recovered.number > 0 and not recovered.sealed
         if was_stopped_uncleanly and self.config.wal.commit == "buffered":
             self._await_all_voters()
-        # The start is over, so the emulated disk treats all files as cached from here on.
+        # The start is over: the emulated disk treats all files as cached, and the status shows that the node answers.
         self._start.disk.emulated.warm()
         self._start.catch_up.started()
         try:
