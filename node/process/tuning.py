@@ -173,9 +173,8 @@ class Tuner:
     def _has_synced(self) -> bool:
         """Tell whether all acknowledged writes are durable, in the node's own logs and in the distributed log.
 
-        A sequencer orders the records of a distributed log, and `released` is how far it has acknowledged them. If
-        those are not all durable yet, ask it to sync them. That may need a new copy of a record, if a node that had
-        one has lost power.
+        A sequencer orders the records of a distributed log, and has acknowledged them up to `released`. Each
+        sequencer whose acknowledged records are not all durable yet is also asked to sync them.
         """
         service = self.node.service
         sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()

@@ -37,12 +37,13 @@ class Upkeep:
         self._tell_at = 0
         """The earliest time for the next line about a stall."""
         self._stalls_told = 0
-        """The number of stalls at the last line about them. Likewise, `_failed_told` counts the failed snapshots."""
+        """How many stalls have been reported."""
         self._failed_told = 0
+        """How many failed snapshots have been reported."""
         self._fetch_told = ""
-        """The last printed problem with a fetched snapshot. Likewise, `_damage_told` is the last with the node's
-        own."""
+        """The last reported problem with a snapshot that was fetched from a peer."""
         self._damage_told = ""
+        """The last reported damage to one of this node's own snapshots."""
 
     @cached_property
     def _socket_paths(self) -> list[Path]:

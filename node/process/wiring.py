@@ -67,7 +67,8 @@ def _assemble_parts(
 ) -> NodeParts:
     """Create the peer and client channels, the Raft groups, and the other objects that admin commands act on."""
 
-    # The groups need the client channel, and the channel needs the groups. These two are called only in the loop.
+    # The groups and the client channel need each other. So the channel gets two functions that use `node`, which is
+    # created below. Nothing calls them before the main loop runs.
     def group_of(number: GroupId) -> GroupRuntime | None:
         return node.groups.get(number)
 

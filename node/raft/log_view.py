@@ -90,7 +90,7 @@ class LogView:
         self.last_term = meta.term
 
     def truncate_from(self, index: Index) -> None:
-        """Remove the batch that starts at `index` and all behind it."""
+        """Remove the batch that starts at `index`, and all later ones."""
         position = self._position(index)
         assert position >= 0, "nothing to remove at or before the compaction point"
         assert self._bases[position] == index, "a batch is never split"

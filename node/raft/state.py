@@ -112,7 +112,10 @@ class State:
         self.heard_at = NEVER
         """When `leader` was last heard. Not valid without a leader."""
         self.rested_until: int | None = None
-        """`heard_at` when silence ended a quiescence. While the two are equal, the group has had no other news."""
+        """A copy of `heard_at`, taken when our quiescent group woke because the leader's node was silent.
+
+        While it equals `heard_at`, the leader has sent nothing since, and the group may become quiescent again.
+        """
         self.promised_until = NEVER
         """Until then we neither campaign nor vote for another node: see `promise`."""
         self.asks = PendingReads(incarnation=self.config.incarnation)

@@ -92,7 +92,8 @@ class CommitDelay:
             self._ends_at = FOREVER
             return 0
         if self._ends_at == FOREVER:
-            # With no batch under way, the missing writers have had their answers, and their time is running.
+            # A wait begins. If no batch is being committed, the missing writers have been free to write since the
+            # last answer, so the delay counts from that answer.
             began_at = now if proposed else self._answered_at
             self._ends_at = began_at + self.delay_ns
         left_ns = self._ends_at - now

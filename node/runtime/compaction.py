@@ -234,7 +234,7 @@ class Compactor:
         """The groups whose last snapshot failed."""
         self._groups = groups
         self._sharing = len(groups)
-        """How many groups divide the disk space for logs. Those of partitions write little, and do not count."""
+        """How many groups divide the disk space for logs. Groups for partitions, which join later, write little."""
         self._store = ports.store
         self._snapshots = ports.snapshots
         self._clock = ports.clock
@@ -348,8 +348,10 @@ class Compactor:
             self._failed(done)
             return
         self._retries.pop(done.group, None)
-        if not self._budget.round:  # a check after each of its groups would take quadratic time
-            self._check_at = 0  # so that the log is released, and because another group may be due
+        # Check all groups at once, to release log and find the next due snapshot. While the replay budget has more
+        # snapshots queued, skip that: a check of all groups after each snapshot would take quadratic time.
+        if not self._budget.round:
+            self._check_at = 0
         # The budget has asked for a new segment, so that the current one can be released.
         if self._budget.ends_segment:
             self._budget.ends_segment = False
@@ -358,7 +360,11 @@ class Compactor:
         self.snapshots_taken += 1
 
     def _give_up(self, active: _Active) -> None:
-        """Drop the active snapshot, because no quorum has synced its entries in time."""
+        """Drop the active snapshot, because no quorum has synced its entries in time, and schedule a retry.
+
+        `bytes_at_snapshot` is the point from which the log's growth counts towards the next snapshot. `_freeze` has
+        advanced it, so it goes back to its earlier value, and the group stays due.
+        """
         active.frozen.close()
         active.writer.drop()
         self._active = None
@@ -478,7 +484,7 @@ class Compactor:
                 group.wake(self._clock.now_ns())
 
     def _must_wait(self, group: GroupRuntime) -> bool:
-        """Tell whether a group's next snapshot must wait: a follower fetches the present one, or it has just failed."""
+        """Tell whether a group's next snapshot must wait, for a follower's fetch or for the pause after a failure."""
         leadership = group.core.leadership
         if leadership is not None and leadership.is_snapshot_fetched:
             return True
@@ -548,7 +554,7 @@ class Compactor:
         if core.leadership is not None and core.leadership.keeps_snapshot:
             # A follower needs the present snapshot, and a new one would make it begin again.
             log_bytes = max(log_bytes, core.config.hold_bytes_max)
-        # When the disk is short of space, the second limit is the lower one.
+        # On a disk that is short of space, the log may grow only by the state's size plus this group's share.
         return grown_bytes >= min(log_bytes, state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
@@ -565,7 +571,10 @@ class Compactor:
         copy.following = Index(batches[-1].last_index + 1)
 
     def _freeze(self, group: GroupRuntime) -> None:
-        """Begin a snapshot at the applied index, or count a failure if the disk has no room for it."""
+        """Begin a snapshot at the applied index, or count a failure if the disk has no room for it.
+
+        The log's growth towards the next snapshot counts from here (`bytes_at_snapshot`).
+        """
         term = group.core.log.term_at(group.applied)
         assert term is not None
         place = LogStart(Index(group.applied), term)

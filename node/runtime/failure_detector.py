@@ -322,14 +322,13 @@ class FailureDetector:
         # The moments from which one timeout must pass before a check.
         timeout_starts = [self.contacts.get(node, NEVER) for node in self._leaders]
         if self._leads and self._is_idle:
-            timeout_starts.append(
-                self._beat_at - timeout_ns
-            )  # an idle leader checks with its next beat
+            # An idle leader checks with its next beat, so its timeout starts that much earlier.
+            timeout_starts.append(self._beat_at - timeout_ns)
         elif self._leads:
             timeout_starts.append(self._silence_checked_at)
         if not timeout_starts:
             return FOREVER
-        # A silence that the last check has seen must not make the next check due at once.
+        # A leader that stays silent would give a time that was checked already, so return a later one.
         return max(min(timeout_starts) + timeout_ns, self._silence_checked_at + 1)
 
     def _beat(self, to: NodeId, *, ack: bool, pace: int = USUAL) -> NodeBeat:

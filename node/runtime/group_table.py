@@ -121,6 +121,7 @@ class GroupTable:
         """Move each group that we lead one step towards these `voters` and permanent `learners` (`members.change`).
 
         A membership change takes several steps, so the caller repeats this call until all groups are done.
+        `down` are the nodes that the caller knows to be dead or frozen. `silent` are those that this node cannot hear.
         """
         target = Membership(voters, permanent_learners=learners)
         for group in self.groups.values():

@@ -24,10 +24,10 @@ class LeaderClock:
         """The monotonic time at which the replicated time was `_base_ms`."""
 
     def lead(self, term: Term, now: int) -> None:
-        """Prepare the clock for a proposal in `term`.
+        """Before a proposal in `term`, hold the replicated time still unless a batch of that term has been applied.
 
-        Until the machine has applied a batch of this term, the leader answers no renewal of a lease. If time
-        passed meanwhile, a lease could end although its holder keeps asking. So each call resets the clock until then.
+        A new leader cannot answer lease renewals before it has applied such a batch. If the time ran meanwhile, a
+        lease could end although its holder keeps renewing it.
         """
         if self._term != term:
             # Store the machine's term, not `term`: the two differ until a batch of this term is applied.

@@ -67,8 +67,9 @@ class LongPolls:
 
         An earlier parked read of the same reader is ended. Raises `TooManyWaitsError` if too many reads wait.
         """
+        # A long poll has exactly one query. Its tag, 3, marks a packed query of etcd's data model.
         match request.queries:
-            case [[3, packed]] if type(packed) is bytes:  # one query of etcd's model
+            case [[3, packed]] if type(packed) is bytes:
                 query = waiting_query(packed)
             case _:
                 return False
@@ -132,6 +133,7 @@ class LongPolls:
         """Move a parked read to `ended`, where it waits for its answer.
 
         Its query is rewritten to start after the revisions that were already compared, which have no events for it.
+        The query is packed again under the tag that it came with, 3 (see `park`).
         """
         read = self.parked.pop(name)
         query = replace(read.query, revision=max(read.query.revision, self._compared + 1))
