@@ -69,7 +69,10 @@ class PendingSyncs:
         waiting += messages
 
     def complete(self, done: WriteDone, now: int) -> None:
-        """Tell the cores that the oldest write is durable, and send the messages that have waited for it."""
+        """Tell the cores that the oldest write is durable, and send the messages that have waited for it.
+
+        Each group of that write becomes active, so that the turn handles what its core does in response.
+        """
         table = self._table
         sync = self.queue.popleft()
         assert sync.number == done.number, "storage requests complete in order"

@@ -53,7 +53,10 @@ class Proposer:
         self.propose([single_entry_part(entry) for entry in entries], now)
 
     def lease_left_ms(self, now: int) -> int:
-        """Return the replicated time until the first lease ends; FOREVER if there is none."""
+        """Return the replicated time until the first lease ends; FOREVER if there is none.
+
+        The call of `lead` keeps a new leader's time still until a batch of its term is applied.
+        """
         self._clock.lead(self._core.term, now)
         state = self._machine.state
         lease = state.first_to_end() if state.leases else None

@@ -110,10 +110,10 @@ class QuorumSync:
                     self._question = None
 
     def _has(self, asked: LogSync) -> bool:
-        """Tell whether our log has the entry that a peer asks for.
+        """Tell whether our log has stored the entry that a peer asks for, with the same index and term.
 
-        The term of a released entry is unknown. If the last released entry has the same term, it comes from the
-        same leader, and so our log had that entry too.
+        If a snapshot has replaced that entry, only the term of the snapshot's last entry is known, so compare that
+        term instead. If it matches, one leader wrote both entries, and so our log had the earlier one too.
         """
         if (group := self._groups.get(asked.group)) is None:
             return False

@@ -17,8 +17,9 @@ def is_of_user(query: list[object]) -> bool:
     key = query[1]
     if not isinstance(key, bytes):
         return False
-    # A query of type 3 holds an encoded read in place of the key. Only the first page of a range counts.
-    if query[0] == 3:  # of etcd's model
+    # A query is [type, key, …]. Type 3, an etcd-style read, has a packed request in place of the key.
+    # A long range arrives as one such request per page, so count only the first page.
+    if query[0] == 3:
         read = unpack_read(key)
         if not isinstance(read, ReadPage) or not read.is_first:
             return False

@@ -117,7 +117,10 @@ class Shortage:
             return file.size()
 
     def _pins(self, group: GroupRuntime) -> bool:
-        """Tell whether a group keeps old segments from reuse, and its snapshot is no larger than all old segments."""
+        """Tell whether a group keeps old segments from reuse, and a snapshot that frees them is worth its space.
+
+        It is worth it if it takes at most as many bytes as all segments before the current one.
+        """
         store = self._store
         pinned = store.pinned_segments(group.core.config.group)
         return pinned > 0 and self._size(group) <= store.older_bytes

@@ -55,7 +55,9 @@ class SyncQueue:
         if disk is not None:
             # Each sync writes at least one page.
             self.delay_ns += disk.sync_ns + disk.busy_ns(PAGE_BYTES)
-            if disk.is_limited and policy.commit == "buffered":  # a vote syncs all buffered data
+            # With syncs off, a vote is still synced, and waits up to `BACKLOG_NS_MAX` for the buffered data.
+            # That happens once, but the estimate counts `SYNCS_AHEAD` syncs, so each gets its part.
+            if disk.is_limited and policy.commit == "buffered":
                 self.delay_ns += BACKLOG_NS_MAX // SYNCS_AHEAD
         self.is_measured |= self.may_form(groups)
 
@@ -74,8 +76,8 @@ class SyncQueue:
             self.wait_ns = 0
             self._longest_ns = 0
         elif age_ns is not None:
-            # A quarter of a timeout serves twice. It is the longest that a sync of a working disk takes. And the
-            # estimate is rounded down to a multiple of it, because each change costs a pass over all groups.
+            # Assume that a healthy disk syncs within `step_ns`, and cap the age at the wait that this explains.
+            # Then round down to whole steps, because each change of the estimate costs a pass over all groups.
             step_ns = timeout_ns // 4
             explained_ns = max(0, min(age_ns, self._wait_ns_max(groups, step_ns)))
             explained_ns -= explained_ns % step_ns

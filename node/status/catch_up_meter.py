@@ -235,7 +235,8 @@ class CatchUpMeter:
         """Tell whether the node lacks committed entries after an absence, or needs a snapshot."""
         is_thawed = now < self._thawed_until
         was_silent = now - self._appended_at > ABSENT_NS
-        # Under load a few entries are always missing. They must not prolong a catch-up.
+        # Just after a thaw, a lack would reopen the catch-up that has ended. Under load a few entries are always
+        # missing, so tolerate a tenth of the number that this catch-up has applied.
         slack = self._entries.total() // 10 if is_thawed and self._final is None else 0
         for message in messages:
             if not isinstance(message, Append | Heartbeat | SnapshotOffer):

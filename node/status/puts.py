@@ -82,6 +82,9 @@ def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Eff
     """Search a group's log from `query.start` for the entries that match a put, up to the limits of one answer.
 
     A put may be in the log several times, if its client has repeated it. The answer says where to continue.
+
+    The core's log may be ahead of the store, which gets its changes in the main loop's next turn. So the search stops
+    at a batch that the store lacks (KeyError), or in whose place the store still has an overwritten one.
     """
     core = group.core
     copies: list[Copy] = []
@@ -94,10 +97,10 @@ def find_put(query: PutQuery, group: GroupRuntime, store: WalStore, effects: Eff
         try:
             batch = store.read(core.config.group, meta.base_index)
             if batch.meta != meta:
-                break  # the store truncates it only in the next turn
+                break
             entries = split_batch_body(meta.count, group.compression.plain(batch))
         except KeyError:
-            break  # the store gets it only in the next turn
+            break
         except WalError, OSError:  # Raft reports damage when it needs the batch
             has_gap = True
         else:

@@ -57,8 +57,9 @@ class FileBytes:
     def divide(self, writes: WritesSnapshot) -> WritesSnapshot:
         """Return `writes` with `prepared_bytes`: the part of `file_bytes` that is zeros, written to preallocate files.
 
-        `ZEROS_WRITTEN` counts a write before the kernel does, so their difference can fall for a moment. The counter
-        of data then keeps its old value. A negative `file_bytes` means unknown.
+        The data is `file_bytes`, which the kernel counts, minus `ZEROS_WRITTEN`. Zeros are counted just before they
+        are written, so that difference can dip for a moment. The two `max` keep the data and the zeros from falling.
+        A negative `file_bytes` means unknown.
         """
         if writes.file_bytes < 0:
             return writes
@@ -160,7 +161,8 @@ def links(
     for peer in detector.peers:
         heard_ago_ns, excused_ns = -1, 0
         if (contact := detector.contacts.get(peer)) is not None:
-            # The detector moves `contact` past the last real arrival to excuse a silence, as of a quiescent peer.
+            # `arrival` is when the peer's last message came. `contact` is later if the detector excuses some of the
+            # silence since then, for example because the peer has announced a pause.
             arrival = min(contact, detector.arrivals.get(peer, contact))
             heard_ago_ns, excused_ns = max(0, now - arrival), contact - arrival
         rtt_ns = -1 if (took := detector.round_trip(peer, now)) is None else took

@@ -83,8 +83,9 @@ class DiskBudget:
     def takes_bytes(self) -> int:
         """How many more bytes of a leader's entries this node may store now, beyond those already queued.
 
-        On a roomy disk, only the size of the log's queue limits this. On a tight disk, the node may use half of the
-        log's emergency space or a quarter of the spare space, whichever is more.
+        On a roomy disk, only the size of the log's queue limits this. On a tight disk, the larger of two amounts is
+        allowed: half of what the log could still write if the disk were full (`_emergency_bytes`), or a quarter of
+        the spare space, which is the free space minus half of the disk's reserve.
         """
         log = self._log
         if self._room_bytes > ROOMY_BYTES and not log.disk_full:

@@ -35,7 +35,11 @@ def hold_files(cluster_dir: Path) -> Iterator[None]:
 
 
 def is_held(cluster_dir: Path) -> bool:
-    """Tell whether a backup holds the files, so that a deletion must wait. Call it after choosing what to delete."""
+    """Tell whether a backup holds the files, so that a deletion must wait.
+
+    Choose what to delete first, and then call this. A backup that begins after the call does not need those records,
+    because they were obsolete before it began.
+    """
     try:
         with forks.opened(cluster_dir) as descriptor:
             # An exclusive lock fails while a backup has its shared one. Closing the descriptor releases ours.

@@ -244,8 +244,8 @@ class SnapshotWriter:
             return
         truncate = Truncate(self._temporary, self._offset)  # a borrowed reserve may be longer
         if self._borrowed:
-            # Refill the reserve right after the truncation. During the sync, other writers would
-            # take the freed space.
+            # This file was the reserve. Cut off its unused end, and make a new reserve from that space before the
+            # slow sync, during which other writers would take it. The second `truncate` below then changes nothing.
             self._borrowed = 0
             self._store.runner.run([truncate, *self._store.reserve.refill()], None)
         operations: list[Operation] = [

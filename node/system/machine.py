@@ -20,7 +20,7 @@ def usable_cpus() -> int:
 
 
 def usable_cpu_numbers() -> set[int]:
-    """Return the numbers of those processors."""
+    """Return the numbers of the processors on which this process may run."""
     if sys.platform == "linux" and hasattr(os, "sched_getaffinity"):
         return os.sched_getaffinity(0)
     return set(range(os.cpu_count() or 1))
@@ -29,7 +29,7 @@ def usable_cpu_numbers() -> set[int]:
 def boot_id() -> str | None:
     """Return a line that is different after each boot; None if the system has none.
 
-    The time of the boot is no substitute: it moves with the clock, and repeats on a machine without one.
+    The time of the boot would not do: it changes when the clock is set, and repeats on a machine without a clock.
     """
     try:
         if sys.platform == "darwin":

@@ -148,9 +148,11 @@ class GroupGuard:
 
         Leave one out of a later call only after it has ended: on Linux, dropping it kills it.
         """
-        targets = groups | {-pid for pid in pids}  # as for `kill_at_exit`, a process is below zero
+        # `kill_at_exit` takes a group as a positive number, and a single process as a negative one.
+        targets = groups | {-pid for pid in pids}
         if self._watchdog is not None:
-            self._watchdog.guard({-target for target in targets})  # there, a group is below zero
+            # The watchdog runs the shell's `kill`, which uses the opposite signs.
+            self._watchdog.guard({-target for target in targets})
             return
         # On Linux, each target has a pair of sockets whose closing kills it (`kill_at_exit`).
         for target in self._pairs.keys() - targets:

@@ -114,7 +114,8 @@ def waits_for_stdin(pid: int) -> bool:
         with contextlib.suppress(OSError):
             for thread in os.listdir(f"/proc/{pid}/task"):
                 with open(f"/proc/{pid}/task/{thread}/syscall", "rb") as call:
-                    if call.read().startswith((b"0 0x0 ", b"19 0x0 ")):  # read and readv
+                    # The file begins with the call's number (0 is read, 19 is readv) and its descriptor.
+                    if call.read().startswith((b"0 0x0 ", b"19 0x0 ")):
                         return True
     return False
 

@@ -114,7 +114,8 @@ class MessageTrace:
     def watch(self, for_ns: int) -> None:
         """Record the frequent messages too, for the next `for_ns`.
 
-        This also schedules a report for the end of the pause after the previous one, even if there are no notes.
+        A report follows as soon as the rate limit allows. Even without notes, it tells the reader up to which time
+        the trace is complete.
         """
         self._watched_until = self._true_ns() + for_ns
         self._check()
