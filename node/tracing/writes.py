@@ -195,7 +195,7 @@ class WriteTracer:
                         hop.is_far |= hop.was_delayed or not hop.left
                     else:
                         trace.hops[message.to] = Hop(now, has_waited=is_append and traced.sends > 0)
-            # Count the sends since the trace began. An Append that misses the first one was kept for a later turn.
+            # Count the calls since the trace began. An Append that comes after the first call has waited for a turn.
             traced.sends += 1
 
     def left(self, message: Message, *, is_far: bool, was_delayed: bool = False) -> None:

@@ -195,7 +195,7 @@ class AdminChannel:
         """Who asked for the notes last."""
         self.requests = 0
         self.uses = 0
-        """Answers that show somebody's interest: all but those of the supervisor's slow routine."""
+        """Counts the answers that show that somebody uses the node. The supervisor's routine polling is left out."""
         self.malformed = 0
         self.refused = 0
         """Requests whose reply was not `ok`."""
@@ -259,7 +259,7 @@ class AdminChannel:
         """Answer the standing `status` request if a new multiple of its interval has passed. Return whether it did.
 
         A request that has lapsed is forgotten. Call this before a turn and before `handle_ready`, at the latest when
-        `next_ns` has come. The caller must have received no message after `now`.
+        `next_ns` has come. Read `now` after the last receive, so that the status holds nothing that arrived later.
         """
         before = self._turned_ns
         self._turned_ns = now

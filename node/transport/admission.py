@@ -74,10 +74,11 @@ class Admission:
         tell: Callable[[str], None],
         own: Callable[[], int] = lambda: 0,
     ) -> None:
-        """Raise the limit of descriptors, and guard sockets, each with its file and its share.
+        """Raise the process's limit of descriptors, and start the thread that watches `sockets`.
 
-        `tell` gets a line whenever a socket closes or opens for new clients. It is called on the guard's
-        thread, and so is `own`, which returns the descriptors that the process needs without clients.
+        Each socket comes with its file, and with the fraction of the limit at which it stops accepting connections.
+        `tell` gets a line of text whenever a socket stops or resumes accepting. `own` returns how many descriptors the
+        process needs without clients. Both are called on the new thread.
         """
         self._tell, self._own = tell, own
         self._limit = raise_descriptor_limit()

@@ -29,7 +29,10 @@ class ClientSocket:
     """The ROUTER to which clients connect."""
 
     def __init__(self, router: Socket, mark_used: Callable[[], object]) -> None:
-        """`mark_used` tells the main loop that the ROUTER was used, which can hide a message from its poll."""
+        """`mark_used` makes the main loop check the ROUTER for messages before it sleeps.
+
+        That is needed after a call on a ZeroMQ socket, because any call can clear the signal of a waiting message.
+        """
         self.unsent = ReplyQueues(router)
         self.due_ns = FOREVER
         """When `receive` has work even if the ROUTER is not readable, on the machine's clock."""

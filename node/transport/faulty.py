@@ -215,7 +215,11 @@ class FaultyLinks:
         self._held.add(Label(frame.number, to, kind, self.rules.true_ns(), frame.size), frame)
 
     def _route(self, frame: _Frame, latency_ns: int) -> None:
-        """Apply the faults of the frame's link. Then send or queue each resulting copy, and record it in the trace."""
+        """Apply the faults of the frame's link. Then send or queue each resulting copy, and record it in the trace.
+
+        The rules decide the frame's `fate`. Its `leaves` has the departure time of each copy, and is empty if the frame
+        is dropped. Its `bit` is the bit to flip, or None if the frame stays intact.
+        """
         message = frame.message
         parts = frame.parts
         size = sum(map(len, parts))

@@ -33,8 +33,8 @@ class HandedOver:
         self._replies: dict[bytes, deque[tuple[zmq.MessageTracker, int]]] = {}
         """For each client, its large replies in ZeroMQ, oldest first: a tracker that tells when it is done, and its
         size."""
-        # The first tracked frame starts pyzmq's thread for such frames. Later, clients may have taken the
-        # descriptors that it needs, and libzmq would abort the process.
+        # pyzmq starts a thread when the first tracked frame is created. Force that here, while file descriptors are
+        # free. If the thread started after clients had used them all up, libzmq would abort the process.
         zmq.Frame(b"", copy=False, track=True)
 
     def send(self, client: bytes, parts: Sequence[Buffer]) -> None:

@@ -84,7 +84,7 @@ class MeteredLinks:
         self._rules = rules
         self._send = send
         self._waiting: dict[_Key, deque[int]] = {}
-        """For each bulk frame in either direction, from when on it is late."""
+        """For each flow, the time at which each of its frames in the NIC becomes late, oldest frame first."""
         self._slow_until: dict[_Key, int] = {}
         """For each flow that was found slow, here or by the peer, until when it counts as slow."""
         self._terms: dict[int, int] = {}

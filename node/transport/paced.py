@@ -144,6 +144,7 @@ class PacedLinks:
         if peer not in self._in:
             return False
         silent_ns = self._rules.true_ns() - self._in[peer].late_at.get(flow, NEVER)
+        # The sender's pacer takes `SILENCE_NS` without progress for a stopped link. Allow twice that, with our lag.
         return silent_ns < 2 * (SILENCE_NS + self.lag_ns())
 
     def crossing_appends(self, peer: int) -> tuple[int, ...]:
@@ -245,7 +246,7 @@ class PacedLinks:
         crossed_at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
         if crossed_at is None:  # the link is cut
             return False
-        # No fault delays it, and it would not overtake anything.
+        # 0 means that no fault delays it. It must still queue behind any earlier pieces that wait in `wire`.
         if not crossed_at and not wire:
             return self._send(channel, peer, parts)
         wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, channel, parts))

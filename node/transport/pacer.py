@@ -80,21 +80,24 @@ class Window:
         self.size = self.size_min
 
     def measure(self, confirmed: int, under_way: int, took_ns: int, now: int) -> None:
-        """Adapt the size to the round trip of `confirmed` bytes, which were the last of `under_way` bytes.
+        """Adapt the window's size to a receipt for `confirmed` bytes, which arrived `took_ns` after they were sent.
 
-        First update the latency, from round trips that our own queue cannot have lengthened. The rest of the
-        round trip was spent in that queue. Shrink if that time exceeds `queue_ns`, and grow otherwise.
+        `under_way` is how many bytes were unconfirmed when they left, including themselves. A round trip consists of
+        the link's latency and a wait in its queue. First update the estimate of the latency. Then shrink the window if
+        the wait exceeds `queue_ns`, and grow it otherwise.
         """
         # A faster round trip always lowers the latency. It rises only if the least possible amount was under way.
         if took_ns < self.latency_ns or (under_way <= self.size_min and not self.latency_ns):
             self.latency_ns = took_ns
         elif under_way <= self.size_min:
             self.latency_ns = max(self.latency_ns, took_ns - self.foreign_ns)
-        elif self.size == self.size_min and confirmed == under_way:  # one indivisible batch
+        elif self.size == self.size_min and confirmed == under_way:
+            # A single message exceeded the smallest window. Shrinking cannot speed it up, so its time is latency.
             self.latency_ns = min(took_ns, 2 * self.queue_ns)
         waited_ns = took_ns - self.latency_ns
         if self.foreign_ns and 0 < self.size - under_way < PIECE_BYTES_MIN:
-            under_way = self.size  # else a small window could never grow by a whole piece
+            # No further piece fitted, so count the window as full. Otherwise a small one could never grow.
+            under_way = self.size
         # At the measured rate, a window of this size would cause exactly the queueing time that is allowed.
         fitting = under_way * (self.latency_ns + self.queue_ns) // max(1, took_ns)
         if waited_ns > self.queue_ns:

@@ -92,7 +92,8 @@ class PeerTransport:
         self._wire = self.sockets
         if self.nic.is_used:
             self._wire = MeteredPeerSockets(self.sockets, self.nic, self.metered)
-        self.has_stages = True  # `release` finds out whether an earlier stage still has frames
+        # A stage that was just switched off may still hold frames. `release` clears the flag when no stage is in use.
+        self.has_stages = True
 
     def release(self) -> int:
         """Let each stage send the delayed frames that are due. Return when to call `receive` and this method again.

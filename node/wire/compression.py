@@ -67,10 +67,10 @@ class BatchCompression:
         return int(self.codec), stored
 
     def plain(self, batch: Batch) -> Buffer:
-        """Return the plain body of a batch that this node built or checked.
+        """Return the uncompressed body of a batch that this node built or checked.
 
-        Raises MissingCodecError for a batch that an earlier installation wrote. A FrameError is a bug,
-        because each batch was decompressed once before it was stored.
+        Raises MissingCodecError if the library for the batch's codec is missing from this installation. A FrameError
+        means a bug, because this node compressed the batch itself, or decompressed it on arrival.
         """
         flags = flags_of(batch.header)
         if not flags:

@@ -502,7 +502,8 @@ class Admin(Closing):
             # An epoch's number is the term of its sequencer. With 0, no epoch is open, so any new one will do.
             open_epoch = old.term if old.phase == "active" else 0
             if old.phase != "active" and before.epochs:
-                # Recovery may drop records. First label the offsets at risk with their epoch, for `pull_back`.
+                # Recovery may drop records above `released`. Label the consumer groups' `offsets` in that range with
+                # their epoch, so that `pull_back` can tell afterwards which of them point into lost records.
                 await self.groups.note_epoch(
                     old.id, before.epochs[-1].number, old.released, offsets
                 )
