@@ -48,9 +48,9 @@ class Pace:
         self._fastest_ns = NEVER
         """The lowest latency since the last probe, including the probe's own."""
         self.service_ns = 0
-        """The average time for which an answer is the next one due, with the usual window."""
+        """The average wait for an answer, without the time that its request spends behind earlier requests."""
         self.latency_ns = 0
-        """From a request to its answer. It falls at once and rises slowly, so that one stall counts little."""
+        """The average time from a request to its answer. It falls at once and rises slowly."""
 
     def learn(self, flight: Flight, service_ns: int, latency_ns: int) -> None:
         """Update the averages with the times of the answer to `flight`.

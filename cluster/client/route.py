@@ -54,7 +54,7 @@ class Route:
     )
 
     def __init__(self, nodes: list[NodeId], config: ClientConfig, pinned: NodeId = NO_NODE) -> None:
-        """Use, and extend, the list of nodes that all routes share."""
+        """Begin without a known leader, unless `pinned`. All routes share the list `nodes`, and hints may extend it."""
         self._nodes = nodes
         self._config = config
         self._pinned = pinned
@@ -65,10 +65,10 @@ class Route:
         self._guess = nodes[0]
         """The node to ask while the leader is unknown."""
         self._silent: dict[NodeId, int] = {}
-        """Nodes that did not answer in time, and until when they are not asked again.
+        """For each node that did not answer in time: until when the route avoids it.
 
-        A frozen node costs a whole timeout, and the others name it as the leader until they notice. If it
-        continues, it answers the request that it has.
+        The other nodes name a frozen leader until they notice its failure, and following each such hint would cost
+        a whole timeout. A node that wakes up answers its old request, which removes it from here.
         """
         self._failures = 0
         """How often the backoff has doubled since the last success."""

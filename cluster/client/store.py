@@ -252,7 +252,8 @@ class Store:
         reader = secrets.randbits(62)
         wait_ms = 0  # the first result comes at once
         while True:
-            # Only for a linearizable read does a lower revision prove a restore. Another may reach a lagging node.
+            # The answer's revision must be at least `reached`. A read that is not linearizable may go to a lagging
+            # node, where a lower revision proves nothing, so 0 switches the check off.
             reached = seen if is_linearizable else 0
             query = ReadEvents(
                 key, end, revision, reader=reader, watchers=1, wait_ms=wait_ms, reached=reached

@@ -64,7 +64,7 @@ class Window:
     def stop_waiting(self, flight: Flight) -> None:
         """Stop waiting for the current attempt of a request, if it has one. A late answer to it is still accepted.
 
-        If the attempt is unanswered, the next attempt inherits the start of its timeout.
+        If the attempt is unanswered, the timeout of the next request in line counts from when this attempt's began.
         """
         # `current` is the request id of the awaited attempt, or 0 if there is none.
         request_id = flight.current

@@ -72,7 +72,7 @@ class Consumer(Closing):
         self._unread: deque[Entry] = deque()
         """Decoded records that the caller has not got yet."""
         self._read_to: dict[int, int] = {}
-        """The position that the partition of `_unread` gets once the caller has all those records."""
+        """By partition number: where the last decoded read ended. It enters `positions` once `_unread` is empty."""
         self._is_outdated = False
         """Whether a split or a merge has added partitions that `_log` may lack."""
         self._lock = Mutex()

@@ -270,8 +270,8 @@ class GroupConsumer(Closing):
         group = self._group
         shared = session.map_of(self._admin.map)
         revision = session.run(shared.revision)
-        # "0" follows "/" in ASCII, so the first range has the key "generation" and all keys below "members/". An
-        # empty end means a single key.
+        # The first range covers the key "generation" and all keys that begin with "members/": it ends at "members0",
+        # because "0" follows "/" in ASCII. The second range has an empty end, which means the catalog's key alone.
         for keys in (key_of(group, "generation"), key_of(group, "members0")), (CATALOG_KEY, b""):
             if keys not in self._news or self._news[keys].done():
                 self._news[keys] = session.submit(partial(shared.changed, *keys, revision))
@@ -334,7 +334,7 @@ class GroupConsumer(Closing):
         if found is None:
             return None
         start = {number: found[id_].offset for id_, number in numbers.items() if id_ in found}
-        # The partitions of those of our families in which the group has not committed any offset.
+        # If the group has no offset anywhere in one of our families, all its partitions count as never read.
         never_read = [
             number
             for family in families(log)

@@ -275,7 +275,8 @@ class Groups:
         partition = report.now.id
         for group, group_offsets in offsets.items():
             offset, _, epoch = group_offsets.get(partition, Offset(0))
-            # The offset's epoch ends where the next one starts. Without either epoch, use the partition's end.
+            # The surviving records of the offset's epoch end where the next epoch starts. If the offset has no epoch
+            # (0 or less), or no later epoch exists, they end where the partition does.
             end = next(
                 (later.start for later in report.epochs if 0 < epoch < later.number),
                 report.now.released,

@@ -343,7 +343,8 @@ def _sizes_of(records: list[Record]) -> list[int]:
         except AttributeError:
             raise wrong_type("each of the records", "a Record", record) from None
         is_plain = type(value) is bytes and (key is None or type(key) is bytes)
-        # Fast path: a record with only a key and a value needs no trial encoding.
+        # Fast path: if the headers, `time_ms` and `schema` have their defaults (`_ZERO` is the integer 0), the
+        # record needs no trial encoding.
         if is_plain and record.headers == () and record.time_ms is record.schema is _ZERO:
             sizes.append(RECORD_OVERHEAD_BYTES + len(value or b"") + len(key or b""))
             continue

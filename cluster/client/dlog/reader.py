@@ -246,8 +246,8 @@ class Reader:
         count = max(1, sum(size <= window.size for size in running_sizes))
         # LATE_NS is what the largest batch needs on the slowest link. Scale it to the size of this fetch.
         slowest_ns = LATE_NS * running_sizes[count - 1] // PAYLOAD_BYTES_MAX
-        # Extend the timeout by twice the duration of the last fetch, but by no more than these bytes need on
-        # the slowest link, and not beyond the deadline.
+        # A slow link needs a longer timeout. Add the smallest of three times: twice the duration of the last fetch,
+        # what these bytes need on the slowest link, and what the timeout leaves until the deadline.
         timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began

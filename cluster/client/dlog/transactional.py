@@ -200,7 +200,8 @@ class TransactionalProducer(Closing):
                 for producer in self._producers.values():
                     written |= producer.writer.written
             if written or consumer is not None:
-                # Store this before the confirmation. A later restore then undoes it too, and the commit notices.
+                # Add the offsets and partitions to the stored transaction before asking the partitions. If a restore
+                # follows their answers, it removes these additions too, and the commit notices that they are missing.
                 self._extend(None if consumer is None else consumer.progress, written)
             if written:
                 self._run(self._transactions.confirm, self._holder, self._number, written)

@@ -522,14 +522,13 @@ class Transactions:
         If the producer's clock is ahead of ours, the transaction seems to begin in the future. Its age then counts
         from when this coordinator first saw it.
         """
-        # Remove the note. It is put back below if it is still needed.
+        # `seen` is when we first saw the transaction `number`. The entry is put back below if it is still needed.
         number, seen = self._first_seen.pop(producer, (0, 0))
         if state.phase != "open":
             return False
         age_ms = self._map.wall_ms() - state.began_ms
         now = self._map.loop.now
-        # Time the transaction by our own clock if we already do so (`number` is its number, and `seen` is when we
-        # first saw it), or if it seems to begin in the future.
+        # If the transaction seems to begin in the future, or did so at an earlier check, time it by our own clock too.
         if number == state.number or age_ms < 0:
             seen = seen if number == state.number else now
             self._first_seen[producer] = state.number, seen
@@ -581,8 +580,8 @@ class Transactions:
         if known is None or known.state.epoch != holder.epoch or self._has_other_owner(known.state):
             return None
         state = known.state
-        # Read the key in three cases. A state with offsets has probably changed, because the group's coordinator adds
-        # to them. An `ending` one may have been finished since. Or the caller expects another transaction.
+        # A state with offsets is probably outdated, because the consumer group's coordinator also writes them. So is
+        # an `ending` state, because any client may finish it.
         if state.offsets or state.phase == "ending" or not state.is_at(number):
             return None
         return None if self._has_expired(holder.producer, state) else (known.revision, state)

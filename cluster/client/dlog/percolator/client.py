@@ -64,7 +64,7 @@ class Percolator(Closing):
         """`skew_ms` bounds the error of the clocks, locks expire after `ttl_ms`, and `timeout` is for each request."""
         check_number("skew_ms", skew_ms)
         check_number("ttl_ms", ttl_ms)
-        # A float in a lock would make its key unreadable. The bound stands for math.inf.
+        # Locks store this time as an integer, and a float would fail to decode. `min` makes math.inf roundable.
         ttl_ms = math.ceil(min(ttl_ms, 2**53))
         with contextlib.ExitStack() as stack:
             client = stack.enter_context(Client(endpoints, timeout))

@@ -57,7 +57,8 @@ class Timestamps:
     ) -> None:
         """`worker` is part of a Snowflake id. `skew_ms` is the most by which two clocks may differ.
 
-        `on_switch` is told by how many ms the timestamp was ahead that turned this source into `hlc`.
+        If a timestamp far ahead of the clock makes this source switch to `hlc`, `on_switch` is called with that
+        timestamp's lead in ms.
         """
         if source not in SOURCES or skew_ms < 0:
             raise ValueError(f"the source must be one of {SOURCES}, and the skew at least 0")

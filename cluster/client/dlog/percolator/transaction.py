@@ -192,6 +192,7 @@ class Transaction:
         expires_ms = self._map.wall_ms() + self._ttl_ms
 
         def lock(key: bytes) -> Lock:
+            """Build the lock for a key. Only the primary's lock lists the transaction's other keys."""
             rest = tuple(others) if key == primary else ()
             return Lock(
                 self._id, self._start, self._writes[key], primary, rest, expires_ms, self._ttl_ms
