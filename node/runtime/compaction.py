@@ -106,7 +106,8 @@ class CompactionPolicy:
     trailing_bytes: int = 64 << 20
     pinned_segments_max: int = PINNED_SEGMENTS_MAX
     """0: a tail moves whenever a segment begins (the hardest case, for the simulator)."""
-    check_interval_ns: int = CHECK_NS
+    look_ns: int = CHECK_NS
+    """The interval between two checks of the groups. Stored schedules of the simulator have this name."""
     retain_ns: int = 0
     retain_bytes_max: int = RETAIN_BYTES_MAX
     log_states: float = 1.5
@@ -321,7 +322,7 @@ class Compactor:
         head = self._store.head_number
         # Check at regular times, after each new segment, and while a release is unfinished.
         if now >= self._check_at or head != self._head_at_check or self._releasing:
-            pause_ns = self.policy.check_interval_ns * max(1, len(self._groups) // GROUPS_PER_CHECK)
+            pause_ns = self.policy.look_ns * max(1, len(self._groups) // GROUPS_PER_CHECK)
             self._check_at = now + pause_ns
             self._head_at_check = head
             self._check()

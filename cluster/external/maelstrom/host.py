@@ -139,9 +139,9 @@ class Host(Wrapper):
         streams.watch(admin_fd, lambda _: None)
         self._rules({}, 0)
         gc.freeze()
-        check_interval_ns, is_asked, asking = 0, True, (admin_fd, selectors.EVENT_READ)
+        look_ns, is_asked, asking = 0, True, (admin_fd, selectors.EVENT_READ)
         while not self._is_stopping:
-            due_ns = 0 if is_asked else min(check_interval_ns, network.next_ns, admin.next_ns)
+            due_ns = 0 if is_asked else min(look_ns, network.next_ns, admin.next_ns)
             events = streams.wait(max(0, due_ns - time.monotonic_ns()) / 1e9)
             now = time.monotonic_ns()
             is_asked |= admin.push(now) or asking in events
@@ -151,8 +151,8 @@ class Host(Wrapper):
             network.release(now)
             for reply in self._wal.replies(now) if self._wal is not None else ():
                 network.pass_reply(reply, decode_line(reply.line())[1])
-            if now >= check_interval_ns or self._has_child_news:
-                check_interval_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
+            if now >= look_ns or self._has_child_news:
+                look_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
                 self._look(now)
             streams.flush()
             is_asked = (admin.report_notes() or is_asked) and self._has_request()

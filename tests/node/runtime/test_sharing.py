@@ -32,7 +32,7 @@ GROUPS = 4
 class Keeper(SnapshotNode):
     """Snapshots after each write, so that only an absent node keeps the log."""
 
-    compaction = CompactionPolicy(1, 0, check_interval_ns=0, log_states=0, log_states_small=0)
+    compaction = CompactionPolicy(1, 0, look_ns=0, log_states=0, log_states_small=0)
 
 
 class Absence:

@@ -13,7 +13,7 @@ ME = NodeId(1)
 BUSY = GroupId(0)
 SEGMENT = SMALL.segment_bytes
 NEVER = 1 << 40
-EAGER = CompactionPolicy(log_bytes_min=SEGMENT, trailing_bytes=SEGMENT, check_interval_ns=0)
+EAGER = CompactionPolicy(log_bytes_min=SEGMENT, trailing_bytes=SEGMENT, look_ns=0)
 
 
 class Follower(SnapshotNode):

@@ -16,7 +16,7 @@ HEARTBEAT = 50 * MS
 class Small(SnapshotNode):
     """Takes a snapshot after every kilobyte, and keeps no log for a node that is behind."""
 
-    compaction = CompactionPolicy(1_000, 0, check_interval_ns=0)
+    compaction = CompactionPolicy(1_000, 0, look_ns=0)
     hold_bytes_max = 0
     piece_bytes = 300
 

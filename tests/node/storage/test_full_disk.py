@@ -52,7 +52,7 @@ class SharedDisk(MemoryDisk):
 class Tenant(SnapshotNode):
     """A node on the shared disk; by its policy alone, its log would fill the disk."""
 
-    compaction = CompactionPolicy(CAPACITY, CAPACITY, check_interval_ns=MS, retain_ns=1 << 60)
+    compaction = CompactionPolicy(CAPACITY, CAPACITY, look_ns=MS, retain_ns=1 << 60)
 
     def boot(self) -> None:
         if not isinstance(self.disk, SharedDisk):
@@ -160,7 +160,7 @@ def test_logs_are_looked_at_as_fast_as_they_grow(house: House) -> None:
     for node in house.nodes.values():
         assert node.multi.compactor is not None
         node.multi.compactor._check_at = 1 << 62
-        node.multi.compactor.policy = replace(Tenant.compaction, check_interval_ns=1 << 62)
+        node.multi.compactor.policy = replace(Tenant.compaction, look_ns=1 << 62)
     assert house.write(2 * CAPACITY), "the disk never fills up"
 
 

@@ -144,7 +144,7 @@ def plan_of(point: CrashPoint) -> Plan:
             log_bytes_min=stream.between(2_000, 10_000),
             trailing_bytes=stream.pick((0, 3_000, 9_000)),
             pinned_segments_max=stream.pick((0, 0, 1, 2)),
-            check_interval_ns=stream.between(5, 30) * MS,
+            look_ns=stream.between(5, 30) * MS,
         ),
         value_bytes=(300, 2_500, 4_000),
         torn=False,
