@@ -108,7 +108,7 @@ class SyncPolicy:
     writeback_bytes: int = 0
     """A buffered log starts the writeback (sync_file_range, without waiting and without a promise) each
     time it has this many dirty bytes. So the sync at the end of a segment is short. 0: never."""
-    commit_delay_us: int = field(default=10_000, kw_only=True)
+    commit_delay_us: int = field(default=20_000, kw_only=True)
     """In a cluster, the longest time that a leader holds a batch for writers that it has just answered, and that
     have always come back at once. 0: never. A log without Raft ignores it."""
     commit_siblings: int = field(default=16, kw_only=True)

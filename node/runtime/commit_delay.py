@@ -34,6 +34,9 @@ _REPEATS_MIN: Final = 10
 """So many of the kept samples must have the highest count, and a large batch."""
 _BATCHES_MAX: Final = 4
 """A batch is large if it has at least a quarter of the requests that the leader holds."""
+_TRUSTED_BATCHES: Final = 8
+"""After so many batches with all writers, one timeout is put down to a busy machine, and the evidence stays."""
+_NEXT_TURN_NS: Final = 1
 _PAUSE_NS_MIN: Final = 25 * MS
 _PAUSE_NS_MAX: Final = 6_400 * MS
 """A load that keeps imitating a closed loop has one delayed batch in this time."""
@@ -55,6 +58,8 @@ class CommitDelay:
         self._answered_at = 0
         self._ends_at = FOREVER
         """When the present wait is over; FOREVER if there is none."""
+        self._complete_batches = 0
+        """The batches since the last timeout at whose answer all writers were present."""
         self._pause_ns = _PAUSE_NS_MIN
         self._paused_until = NEVER
         """After a failed wait, no samples are taken until then. `_pause_ns` is the length of the next such pause."""
@@ -76,8 +81,10 @@ class CommitDelay:
         repeats = self._samples.count((peak, True))
         if peak >= self.siblings and repeats >= _REPEATS_MIN:
             self.writers = peak
-            # All samples agree, so earlier failed waits need not lengthen the next pause.
-            if repeats == _SAMPLES_KEPT:
+            if held == peak:
+                self._complete_batches += 1
+            if self._complete_batches == _SAMPLES_KEPT:
+                # The loop has proved itself, so earlier failed waits need not lengthen the next pause.
                 self._pause_ns = _PAUSE_NS_MIN
         elif self.writers and held > self.writers:
             # More requests have arrived than the loop has writers, so the load only looked like a closed loop.
@@ -91,24 +98,35 @@ class CommitDelay:
         if not self._is_worth_waiting(backlog, proposed):
             self._ends_at = FOREVER
             return 0
-        if self._ends_at == FOREVER:
-            # A wait begins. If no batch is being committed, the missing writers have been free to write since the
-            # last answer, so the delay counts from that answer.
+        is_waiting = self._ends_at != FOREVER
+        if not is_waiting:
+            # If no batch is being committed, the missing writers have been free to write since the last answer,
+            # so the delay counts from that answer.
             began_at = now if proposed else self._answered_at
             self._ends_at = began_at + self.delay_ns
         left_ns = self._ends_at - now
+        if backlog.requests + proposed == 1 and left_ns > 0:
+            # This may be a lone writer, which must not wait. But the node also wakes at the first request of a
+            # burst. So it reads its sockets once more, without sleeping, and then proposes a write that is still alone.
+            if is_waiting:
+                self._ends_at = FOREVER
+                return 0
+            return _NEXT_TURN_NS
         if 0 < left_ns <= self.delay_ns:  # more is left only if the clock was set back
             return left_ns
-        # The delay has run out before the missing writers came, so this wait has failed.
-        self._back_off(now)
+        # The delay has run out before the missing writers came.
+        if is_waiting and self._complete_batches >= _TRUSTED_BATCHES:
+            self._complete_batches = 0
+            self._ends_at = FOREVER
+        else:
+            self._back_off(now)
         return 0
 
     def _is_worth_waiting(self, backlog: Backlog, proposed: int) -> bool:
         """Tell whether writers of the closed loop are missing from the backlog, and can arrive in time."""
-        if backlog.requests + proposed == 1:
-            return False  # it may be a lone writer, which must never wait
         # Do not wait if nobody is missing, or if there are more requests than a closed loop could have sent.
-        has_all = backlog.requests >= self.writers
+        # The first writer to return may have gone ahead alone. It is not worth a round trip of all the others.
+        has_all = backlog.requests + min(proposed, 1) >= self.writers
         has_too_many = backlog.requests + proposed > self.writers
         if has_all or has_too_many:
             return False
@@ -120,6 +138,7 @@ class CommitDelay:
         """Forget the evidence after a failed wait, and collect none for a while."""
         self.writers = 0
         self._samples.clear()
+        self._complete_batches = 0
         self._ends_at = FOREVER
         self._paused_until = now + self._pause_ns
         self._pause_ns = min(2 * self._pause_ns, _PAUSE_NS_MAX)

@@ -249,7 +249,7 @@ _ROWS: Final = (
     ),
     Knob("batch", "batch size", "log", "N", "Maximum number of writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True, swept=(1, 10, 100)),
     Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000), swept=(0, 2, 10)),
-    Knob("commit_delay_ms", "commit delay", "log", "MS", "How long a leader may wait for 16 or more writers that it has just answered, so that they share an fsync. 0: never. Emulated hardware, naive syncs, and a batch size, batch wait or sync time switch it off.", (0, 2, 5, 10, 20), (0, 100), swept=(0, 10)),
+    Knob("commit_delay_ms", "commit delay", "log", "MS", "How long a leader may wait for 16 or more writers that it has just answered, so that they share an fsync. 0: never. Emulated hardware, naive syncs, and a batch size, batch wait or sync time switch it off.", (0, 2, 5, 10, 20, 50), (0, 100), swept=(0, 20)),
     Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000), swept=(0, 4, 20)),
     Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),
     Knob("kept_bytes", "log kept", "log", "BYTES", "Log that is kept for an absent node, for all groups of a node together. If the absent node misses more, it needs a snapshot.", (64 << 10, MIB, 16 * MIB, HOLD_BYTES_MAX), (4 << 10, HOLD_BYTES_MAX), swept=(MIB, 16 * MIB, HOLD_BYTES_MAX)),

@@ -38,7 +38,7 @@ class Knobs:
     batch: int = 0
     """0: unlimited."""
     wait_ms: float = 0
-    commit_delay_ms: float = 10
+    commit_delay_ms: float = 20
     sync_ms: float = 0
     compression: str = "none"
     kept_bytes: int = 256 << 20

@@ -52,6 +52,8 @@ class Load:
             before = self.leader.core.log.last_index
             due = [message for step, message in self.on_the_way if step == self.step]
             self.leader.turn(*due)
+            if self.writes.due_at <= self.leader.clock.now + 1:
+                self.leader.turn()
             if self.leader.core.log.last_index > before:
                 self.batches.append(self.leader.core.log.last_index - before)
             self.held_steps += bool(self.writes.backlog.requests)
@@ -130,8 +132,8 @@ def test_a_load_at_a_fixed_rate_is_not_held(arrivals, per_step):
     assert load.held_steps == 0
 
 
-@pytest.mark.parametrize(("writers", "held_steps_max"), [(1, 0), (2, DELAY // STEP)])
-def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_once(writers, held_steps_max):
+@pytest.mark.parametrize(("writers", "held_steps_max"), [(1, 0), (2, 2 * DELAY // STEP)])
+def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_at_most_twice(writers, held_steps_max):
     load = Load()
     load.closed_loop(20)
     load.run(30)
@@ -139,7 +141,7 @@ def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_once(writers, held
     load.arrive(load.step + 1, writers)
     load.run(2)
     assert load.leader.multi.next_deadline <= load.leader.clock.now + DELAY or writers == 1
-    load.run(150, comes_back_after=2)
+    load.run(300, comes_back_after=2)
     assert load.held_steps <= held_steps_max
     assert load.batches[-5:] == [writers] * 5
     assert load.writes.due_at == FOREVER
@@ -190,3 +192,25 @@ def test_no_write_is_held_while_a_lease_is_about_to_end():
     with patch.object(Proposer, "lease_left_ms", return_value=5):
         load.run(2)
     assert load.held_steps == 0
+
+
+def test_one_late_return_of_a_proven_loop_keeps_the_evidence():
+    load = Load()
+    load.closed_loop(20)
+    load.run(100, comes_back_after=2)
+    load.run(20)
+    load.arrive(load.step + 1, 10)
+    load.run(DELAY // STEP + 5)
+    assert load.batches[-1] == 10
+    assert load.writes.gathered_writers == 20
+
+
+def test_the_others_do_not_wait_for_a_writer_that_has_gone_ahead_alone():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20)
+    load.held_steps = 0
+    load.arrive(load.step + 1)
+    load.arrive(load.step + 2, 19)
+    load.run(3)
+    assert (load.held_steps, load.batches[-2:]) == (0, [1, 19])
