@@ -58,6 +58,8 @@ class CommitDelay:
         self._answered_at = 0
         self._ends_at = FOREVER
         """When the present wait is over; FOREVER if there is none."""
+        self._is_lone_write = False
+        """Whether the leader has held just one request during the whole present wait."""
         self._complete_batches = 0
         """The batches since the last timeout at whose answer all writers were present."""
         self._pause_ns = _PAUSE_NS_MIN
@@ -104,8 +106,11 @@ class CommitDelay:
             # so the delay counts from that answer.
             began_at = now if proposed else self._answered_at
             self._ends_at = began_at + self.delay_ns
+            self._is_lone_write = True
+        if backlog.requests + proposed > 1:
+            self._is_lone_write = False
         left_ns = self._ends_at - now
-        if backlog.requests + proposed == 1 and left_ns > 0:
+        if self._is_lone_write and left_ns > 0:
             # This may be a lone writer, which must not wait. But the node also wakes at the first request of a
             # burst. So it reads its sockets once more, without sleeping, and then proposes a write that is still alone.
             if is_waiting:

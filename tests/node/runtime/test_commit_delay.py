@@ -214,3 +214,13 @@ def test_the_others_do_not_wait_for_a_writer_that_has_gone_ahead_alone():
     load.arrive(load.step + 2, 19)
     load.run(3)
     assert (load.held_steps, load.batches[-2:]) == (0, [1, 19])
+
+
+def test_a_writer_that_has_gone_ahead_alone_joins_the_others_in_the_next_batch():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20)
+    load.arrive(load.step + 1)
+    load.arrive(load.step + 5, 19)
+    load.run(40, comes_back_after=2)
+    assert load.batches[-5:] == [1, 19, 20, 20, 20]
