@@ -422,7 +422,7 @@ def _require_unused(fs: ReadFilesystem, fresh: str) -> None:
     A lock file, a `SEALED` file and spare segments are allowed, because an earlier repair may leave them behind.
     """
     names = fs.listdir(fresh) if fs.exists(fresh) else []
-    if any(name not in (LOCK_NAME, SEALED_NAME) and not spare_number(name) for name in names):
+    if any(name not in (LOCK_NAME, SEALED_NAME) and spare_number(name) is None for name in names):
         raise RepairError(
             f"{fresh}: is not empty, and the repair needs this name; nothing was changed. Rename it"
         )
@@ -525,7 +525,7 @@ def _rebuild(
             file.open(found.bookmark._replace(end=written.end))
     # Remove the damaged segments and the spare files. Then move the new files into their place.
     for name in fs.listdir(directory):
-        if segment_number(name) or spare_number(name):
+        if segment_number(name) or spare_number(name) is not None:
             fs.unlink(f"{directory}/{name}")
     for name in fs.listdir(fresh):
         if segment_number(name) or name == BOOKMARK_NAME:

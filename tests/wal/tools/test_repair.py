@@ -25,9 +25,9 @@ from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
 from wal.frame import release_record, truncate_record
 from wal.recovery import recover
-from wal.segment import segment_name, segment_number
+from wal.segment import segment_name, segment_number, spare_name
 from wal.tools.excerpt import state_of
-from wal.tools.repair import Loss, Repair, RepairError, repair
+from wal.tools.repair import Loss, Repair, RepairError, _require_unused, repair
 
 TINY = replace(SMALL, segment_bytes=16 << 10, fill_step_bytes=4 << 10, prepare="append")
 COPY = f"{DIRECTORY}.damaged-1"
@@ -301,3 +301,10 @@ def test_a_note_whose_copy_is_gone_is_told() -> None:
     fs.put(f"{DIRECTORY}/SEALED", b"raftdeck wal repair: not a log; the original is in gone-1\n")
     with pytest.raises(RepairError, match="restore it"):
         mend(fs)
+
+
+def test_the_reserve_that_an_earlier_repair_has_left_is_no_obstacle():
+    fs = MemoryDisk()
+    fs.mkdirs("/fresh")
+    fs.put(f"/fresh/{spare_name(0)}", b"")
+    _require_unused(fs, "/fresh")
