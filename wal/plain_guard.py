@@ -63,7 +63,10 @@ class FileGuard:
         self._check_at_ns = 0
 
     def check_file(self) -> None:
-        """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
+        """Raise LostLogError if the log's file was deleted, and remember it, so that later writes fail too.
+
+        The bookmark is updated in either case: after a loss, it tells the next open how much is missing.
+        """
         try:
             self._watch.check(self._log)
             with suppress(OSError):  # the log works without a bookmark

@@ -9,7 +9,7 @@ from node.dlog.host import Known
 from node.dlog.storage import Storage
 from node.policy.policy import Policy
 from node.policy.readiness import StageMeter, lag_limit_ns
-from node.raft.types import NEVER
+from node.raft.types import LONG_AGO
 
 _RECORDS: Final = -1
 """The key of this lag in `OwnLags`, whose other keys are the numbers of Raft groups."""
@@ -19,7 +19,7 @@ class RecordLag:
     """Raft does not see these records, but a new write would wait behind them (`node.policy.readiness`)."""
 
     def __init__(self) -> None:
-        self.check_at = NEVER
+        self.check_at = LONG_AGO
         self._meter = StageMeter()
 
     def check(

@@ -7,7 +7,7 @@ from typing import Final
 from node.dlog.loop import Loop, only
 from node.dlog.messages import Done, Probe
 from node.dlog.partition_groups import PartitionGroups
-from node.raft.types import NEVER
+from node.raft.types import LONG_AGO
 from node.runtime.failure_detector import FailureDetector
 from wal.common.quantities import SECOND
 
@@ -28,7 +28,7 @@ class Liveness:
         self._disconnected: set[int] = set()
         self._gray: set[int] = set()
         """The graylist: the connected nodes that failed the last probe. New epochs avoid them until `_gray_until`."""
-        self._gray_until = NEVER
+        self._gray_until = LONG_AGO
 
     def begin_turn(self) -> None:
         """Drop the cached result of `up`, because time has passed."""

@@ -53,7 +53,7 @@ from node.dlog.retention import Retention
 from node.dlog.status import Phase
 from node.dlog.syncs import Syncs
 from node.limits import MIB
-from node.raft.types import NEVER, Buffer
+from node.raft.types import LONG_AGO, Buffer
 from node.runtime.write_meter import WriteMeter, Writes
 from node.sharing import is_exhausted
 from wal.checksum import crc32c
@@ -195,8 +195,8 @@ class Sequencer:
         self.syncs = Syncs(host, self._id)
         self._unconfirmed_at: int | None = None
         """Since when `_confirm` has been waiting for group 0; None while it is not waiting."""
-        self._refused_at = NEVER
-        """When a batch was last refused for lack of disk space or live nodes. Releasing a batch resets it to NEVER."""
+        self._refused_at = LONG_AGO
+        """When a batch was last refused for lack of disk space or live nodes. Releasing a batch resets it to LONG_AGO."""
         self._repair_target = _RepairTarget()
         self._is_spreading = False
         """Whether the task of `spread_copies` is running."""
@@ -735,7 +735,7 @@ class Sequencer:
             assert head.offset == self.released, "batches are released in order, without holes"
             assert head.epoch == self.term
             self._problem = ""
-            self._refused_at = NEVER
+            self._refused_at = LONG_AGO
             self._advance_released(head)
             if flight.is_buffered:
                 self.syncs.note_buffered(head)

@@ -34,7 +34,7 @@ from node.dlog.partition_groups import PartitionGroups
 from node.dlog.quorums import Placement
 from node.dlog.sequencer import Sequencer
 from node.raft.quorum import is_quorum
-from node.raft.types import NEVER, GroupId, NodeId
+from node.raft.types import LONG_AGO, GroupId, NodeId
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 from wal.common.quantities import SECOND
@@ -62,7 +62,7 @@ class Watchdog:
         self._root = raft.groups[GroupId(0)]
         self._since: dict[tuple[GroupRuntime, object], int] = {}
         """When each obstacle was first seen."""
-        self._recheck_at = NEVER
+        self._recheck_at = LONG_AGO
         """When `_recheck_preferred` runs next."""
         self._confirming: Future[None] | None = None
         """The latest attempt to confirm that this node's copy of group 0 is current. Calls of `reach` share it."""
@@ -100,21 +100,23 @@ class Watchdog:
     # ---- finding what is stuck ------------------------------------------------------------
 
     async def _run(self) -> None:
-        """Periodically try to free stuck groups, and check whether unfit preferred nodes have recovered.
+        """Periodically try to free the groups that cannot commit.
 
+        Also check whether a partition's preferred leader, which gave it up because it could not serve it, has
+        recovered.
         While groups stay stuck, the probes become rarer and get longer timeouts, because all disks may just be
         slow.
         """
         loop = self._loop
         timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
-        retry_at = NEVER
+        retry_at = LONG_AGO
         while True:
             # Wake at the next multiple of the interval, or later while the node is idle.
             await loop.sleep(self._liveness.pause_ns(_CHECK_NS - loop.now % _CHECK_NS))
             stuck = self._stuck_groups()
             if not stuck:
                 timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
-                retry_at = NEVER
+                retry_at = LONG_AGO
             elif loop.now >= retry_at:
                 wait_ns = max(next(timeouts), self._liveness.probe_timeout_ns)
                 retry_at = loop.now + wait_ns

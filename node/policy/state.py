@@ -11,7 +11,7 @@ from node.raft.core import Core
 from node.raft.messages import Heartbeat
 from node.raft.progress import Progress
 from node.raft.replication import Leadership
-from node.raft.types import FOREVER, NEVER, NO_INDEX, NO_NODE, Index, NodeId
+from node.raft.types import FOREVER, LONG_AGO, NO_INDEX, NO_NODE, Index, NodeId
 
 STUCK_CHECKS: Final = 4
 """A disk that has stored nothing for so many election timeouts counts as stalled."""
@@ -137,8 +137,8 @@ class Backoff:
 
     reason: Reason | None = None
     """That of the latest attempt."""
-    tried_at: int = NEVER
-    until: int = NEVER
+    tried_at: int = LONG_AGO
+    until: int = LONG_AGO
     attempts: int = 0
     """How many in a row have not lasted."""
 

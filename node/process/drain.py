@@ -14,7 +14,7 @@ from node.process.tuning import Tuner
 from node.raft.cause import Reason
 from node.raft.quorum import is_quorum
 from node.raft.transfer import TransferRefusal
-from node.raft.types import NEVER, NO_NODE, GroupId, NodeId, Role
+from node.raft.types import LONG_AGO, NO_NODE, GroupId, NodeId, Role
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 
@@ -103,7 +103,7 @@ def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
     """Start a leadership transfer to the best live voter, unless a transfer to a live node is already running.
 
     Return the time of the last progress, with which the caller extends its timeout. Waiting for the successor to
-    catch up counts as progress, because the group still serves clients meanwhile. NEVER means no progress to report.
+    catch up counts as progress, because the group still serves clients meanwhile. LONG_AGO means no progress to report.
     """
     core, leadership = group.core, group.core.leadership
     assert leadership is not None, "a leader has a leadership"
@@ -115,4 +115,4 @@ def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
         next_leader != NO_NODE
         and group.transfer(next_leader, Reason.STOP, now) is TransferRefusal.BEHIND
     )
-    return now if is_behind else NEVER
+    return now if is_behind else LONG_AGO

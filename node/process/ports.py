@@ -15,7 +15,7 @@ from typing import Protocol
 from node.limits import APPLY_SLICE_NS, DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.process.clock import RealClock
 from node.raft.messages import Message
-from node.raft.types import FOREVER, NEVER, NodeId
+from node.raft.types import FOREVER, LONG_AGO, NodeId
 from node.runtime.multiraft import MultiRaft
 from node.status.catch_up_meter import CatchUpMeter
 from node.storage.store import WalStore
@@ -40,7 +40,7 @@ class PeerPort:
         clients: ForwardingChannel,
         clock: RealClock,
     ) -> None:
-        self.due_ns = NEVER
+        self.due_ns = LONG_AGO
         self.names: set[str] = set(PEER_CHANNELS)
         """The names under which the waiter reports the sockets and monitors of this port."""
         self._transport = transport
@@ -185,8 +185,8 @@ class GroupsPort:
     def __init__(
         self, node: MultiRaft, clock: RealClock, store: WalStore, catch_up: CatchUpMeter
     ) -> None:
-        self.due_ns = NEVER
-        self.expiry_ns = NEVER
+        self.due_ns = LONG_AGO
+        self.expiry_ns = LONG_AGO
         self._node = node
         self._clock = clock
         self._store = store

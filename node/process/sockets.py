@@ -15,7 +15,7 @@ from node.console import say
 from node.exits import NodeExit, StartError
 from node.limits import CLIENT_HIGH_WATER_MARK, PEER_FRAME_BYTES_MAX, PEER_HIGH_WATER_MARK
 from node.process.stopping import StopState
-from node.raft.types import NEVER
+from node.raft.types import LONG_AGO
 from node.system.channels import CHANNELS, Channel, channel_path
 from node.system.descriptors import of_node
 from node.system.waiting import Wake
@@ -68,12 +68,12 @@ class Sockets:
     def wait(self, due_ns: int) -> set[str]:
         """Wait for a message, a wake-up or the time `due_ns`. Return the names of the sockets that may have messages.
 
-        `due_ns` is on the machine's clock. With NEVER, this only polls.
+        `due_ns` is on the machine's clock. With LONG_AGO, this only polls.
 
         A wait lasts at most one second. If it finds that the supervisor has died, it requests a stop.
         """
         timeout_s = 0.0
-        if due_ns != NEVER:
+        if due_ns != LONG_AGO:
             timeout_s = (due_ns - time.monotonic_ns()) / SECOND
         ready = self.waiter.wait(timeout_s if timeout_s < _WAIT_S_MAX else _WAIT_S_MAX)
         if "wake" in ready:

@@ -12,7 +12,7 @@ from node.process.clock import RealClock
 from node.process.ports import Groups
 from node.process.single_step import SingleStep
 from node.raft.messages import Message
-from node.raft.types import NEVER
+from node.raft.types import LONG_AGO
 from node.runtime.multiraft import MultiRaft
 from node.transport.faulty import FaultyLinks
 from wal.common.quantities import MS
@@ -64,9 +64,9 @@ class _SkewedClock:
 
     @property
     def expiry_ns(self) -> int:
-        """From when on a timer may have expired, on the machine's clock. NEVER lies in the past: it means now."""
+        """From when on a timer may have expired, on the machine's clock. LONG_AGO lies in the past: it means now."""
         if self.rules.clock_rules:
-            return NEVER  # the clock may jump at any reading
+            return LONG_AGO  # the clock may jump at any reading
         return self.groups.expiry_ns - self.rules.offset_ns
 
     def turn(self, messages: Sequence[Message]) -> None:

@@ -25,7 +25,7 @@ from node.raft.roles import TRANSITIONS, Event
 from node.raft.state import State
 from node.raft.trace import Explanation, Remark
 from node.raft.types import (
-    NEVER,
+    LONG_AGO,
     NO_INDEX,
     NO_NODE,
     NO_TERM,
@@ -144,7 +144,7 @@ def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = N
         heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
         # Some silences are excused by moving `heard_at` forward. `arrivals` has the real time of the last message.
         heard_at = min(heard_at, state.arrivals.get(state.leader, heard_at))
-        after_ns = 0 if heard_at == NEVER else max(0, now - heard_at)
+        after_ns = 0 if heard_at == LONG_AGO else max(0, now - heard_at)
     state.cause = Cause(reason, state.leader, now, after_ns)
     state.leader = NO_NODE
 
@@ -229,7 +229,7 @@ def wake(state: State, now: int) -> None:
 
 def heard_of(state: State, node: NodeId) -> int:
     """Return when `node` was last heard in any group. For a node that is quiescent, that time may lie ahead."""
-    return NEVER if state.contacts is None else state.contacts.get(node, NEVER)
+    return LONG_AGO if state.contacts is None else state.contacts.get(node, LONG_AGO)
 
 
 def heard_peers(state: State, now: int) -> set[NodeId]:

@@ -18,7 +18,7 @@ from node.raft.messages import Message, PreVote, PreVoteReply, Vote, VoteReply, 
 from node.raft.quorum import Tally, VoteResult
 from node.raft.roles import Event
 from node.raft.state import State
-from node.raft.types import NEVER, NodeId, Role, Term
+from node.raft.types import LONG_AGO, NodeId, Role, Term
 
 
 def step(state: State, message: Message, now: int) -> None:
@@ -69,7 +69,7 @@ def take_over(state: State, reason: Reason, now: int) -> None:
     if state.membership.may_vote(state.config.node):
         state.elections_started += 1
         # We have the leader's whole log, so a majority is enough even if our disk once lost entries.
-        state.asks_all_until = NEVER
+        state.asks_all_until = LONG_AGO
         lose_leader(state, reason, now)
         _become_candidate(state, Event.TAKE_OVER, now)
 

@@ -270,7 +270,7 @@ def may_rest_again(state: State, now: int) -> bool:
     """
     return (
         # The two are equal if silence woke us and the leader has sent nothing in this group since.
-        state.rested_until == state.heard_at
+        state.heard_at_when_woken == state.heard_at
         and now - heard_of(state, state.leader) < state.timeouts.low
         and is_idle(state)
     )

@@ -38,7 +38,7 @@ import msgspec
 
 from node.raft.messages import ReadIndex
 from node.raft.ready import ReadGrant
-from node.raft.types import NEVER, NO_INDEX, Index, ReadContext
+from node.raft.types import LONG_AGO, NO_INDEX, Index, ReadContext
 
 
 class _Round(msgspec.Struct, frozen=True):
@@ -69,19 +69,19 @@ class PendingReads:
         """Start without reads. The first round is the one after `incarnation` (`CoreConfig.incarnation`)."""
         self.round = incarnation
         """Number of the latest round."""
-        self.asked_at = NEVER
+        self.asked_at = LONG_AGO
         """When a follower last sent its latest round to the leader."""
         self._waiting: list[tuple[ReadContext | ReadIndex, int, bool]] = []
         """Each read without a round: its context, the age that it accepts, whether it is a lease read."""
         self._rounds: deque[_Round] = deque()
         """The rounds that are not confirmed yet, oldest first."""
-        self._proven_at = NEVER
+        self._proven_at = LONG_AGO
         """When the latest confirmed round started."""
         self._proven_index = NO_INDEX
         """The index at which the reads of that round were granted."""
         self._lease_round = 0
         """The latest lease round, while it is not confirmed; else 0."""
-        self._leased_at = NEVER
+        self._leased_at = LONG_AGO
         """When the latest confirmed lease round started."""
 
     def __len__(self) -> int:
@@ -99,7 +99,7 @@ class PendingReads:
 
     def end_lease(self) -> None:
         """Make the next lease read wait for a new round."""
-        self._leased_at = NEVER
+        self._leased_at = LONG_AGO
 
     def add(
         self, context: ReadContext | ReadIndex, max_age_ns: int = 0, *, lease: bool = False

@@ -24,7 +24,7 @@ from node.raft.reads import PendingReads
 from node.raft.ready import Outbox
 from node.raft.replication import Leadership
 from node.raft.types import (
-    NEVER,
+    LONG_AGO,
     NO_INDEX,
     NO_NODE,
     BatchBuilder,
@@ -109,14 +109,14 @@ class State:
         # Volatile state of a follower.
         self.verified = NO_INDEX
         """Up to here, our log is known to match that of this term's leader."""
-        self.heard_at = NEVER
+        self.heard_at = LONG_AGO
         """When `leader` was last heard. Not valid without a leader."""
-        self.rested_until: int | None = None
+        self.heard_at_when_woken: int | None = None
         """A copy of `heard_at`, taken when our quiescent group woke because the leader's node was silent.
 
         While it equals `heard_at`, the leader has sent nothing since, and the group may become quiescent again.
         """
-        self.promised_until = NEVER
+        self.promised_until = LONG_AGO
         """Until then we neither campaign nor vote for another node: see `promise`."""
         self.asks = PendingReads(incarnation=self.config.incarnation)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
@@ -141,7 +141,7 @@ class State:
         """How long a promise lasts. A leader's lease relies on it, so `Core.change_timers` leaves it alone."""
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
-        self.asks_all_until = NEVER
+        self.asks_all_until = LONG_AGO
         """Until then we need the support of all voters, so that the longest log wins.
 
         The caller sets it if we may have lost acknowledged entries, because then a majority proves nothing.

@@ -22,7 +22,7 @@ from enum import Enum
 
 from node.raft.cause import Reason
 from node.raft.progress import Progress
-from node.raft.types import NEVER, Index, NodeId
+from node.raft.types import LONG_AGO, Index, NodeId
 
 URGENT = (Reason.DISK, Reason.DISK_FULL, Reason.UNFIT)
 """This leader cannot serve, so a pause costs nothing. A failing disk may also be why its work does not end."""
@@ -47,7 +47,7 @@ class Transfer:
     wait_until: int
     """Until then, a busy leader does not send `TimeoutNow`."""
     commit: int
-    moved_at: int = NEVER
+    moved_at: int = LONG_AGO
     """When the writes from before the pause last made progress."""
     asked: bool = False
     """Whether `TimeoutNow` was sent."""

@@ -23,7 +23,7 @@ NO_NODE = NodeId(0)
 NO_TERM = Term(0)
 NO_INDEX = Index(0)
 
-NEVER = -(1 << 62)
+LONG_AGO = -(1 << 62)
 FOREVER = 1 << 62
 """A time before, and a time after, all others (ns)."""
 

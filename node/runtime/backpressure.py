@@ -25,7 +25,7 @@ from node.raft.core import Core
 from node.raft.messages import Append
 from node.raft.progress import Progress
 from node.raft.quorum import quorum_size
-from node.raft.types import FOREVER, NEVER, NO_INDEX, GroupId, Index, NodeId
+from node.raft.types import FOREVER, LONG_AGO, NO_INDEX, GroupId, Index, NodeId
 from node.runtime.group import GroupRuntime
 from node.runtime.round_trips import RoundTrips
 from node.wire.messages import SnapshotPart
@@ -110,7 +110,7 @@ class Backpressure:
         self._departed: dict[tuple[GroupId, NodeId], _Departed] = {}
         """By group and lagging follower: the Append whose acknowledgement we are timing (`_is_slow`)."""
         self._pauses = _Pauses()
-        self._lagged_at = NEVER
+        self._lagged_at = LONG_AGO
         """When a follower last lagged because of our network."""
 
     def watch(self) -> None:

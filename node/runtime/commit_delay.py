@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from node.raft.types import FOREVER, NEVER
+from node.raft.types import FOREVER, LONG_AGO
 from node.runtime.backlog import Backlog
 from wal.common.quantities import MS
 
@@ -63,7 +63,7 @@ class CommitDelay:
         self._complete_batches = 0
         """The batches since the last timeout at whose answer all writers were present."""
         self._pause_ns = _PAUSE_NS_MIN
-        self._paused_until = NEVER
+        self._paused_until = LONG_AGO
         """After a failed wait, no samples are taken until then. `_pause_ns` is the length of the next such pause."""
 
     def note_answer(self, answered: int, held: int, proposed_at: int, now: int) -> None:

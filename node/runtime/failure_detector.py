@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.raft.election import timeouts_in_force
-from node.raft.types import FOREVER, NEVER, CoreConfig, GroupId, NodeId, Term
+from node.raft.types import FOREVER, LONG_AGO, CoreConfig, GroupId, NodeId, Term
 from node.runtime.group import GroupRuntime
 from node.runtime.round_trips import RoundTrips
 from node.wire.messages import ALERTING, IDLE, USUAL, NodeBeat
@@ -82,7 +82,7 @@ class FailureDetector:
         self._beat_ns = max(config.heartbeat_ns, config.election_ns_min // 2)
         self._beat_at = FOREVER
         """When the next regular beats are due; FOREVER while we lead no quiescent group."""
-        self._silence_checked_at = NEVER
+        self._silence_checked_at = LONG_AGO
         """When the quiescent groups last checked whether their leader or quorum is silent."""
         self._alert_until = FOREVER
         """When this node becomes idle, unless somebody uses it before."""
@@ -98,7 +98,7 @@ class FailureDetector:
         """The other nodes that lead a quiescent group."""
         self._lag = QuantileWindow()
         """How late or how long the recent turns were (ns)."""
-        self._lag_check_at = NEVER
+        self._lag_check_at = LONG_AGO
 
     @property
     def next_deadline(self) -> int:
@@ -119,7 +119,7 @@ class FailureDetector:
 
     def heard(self, node: NodeId, now: int) -> bool:
         """Record the arrival of a peer's frame. Return whether the peer had been silent for an election timeout."""
-        silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
+        silent = now - self.contacts.get(node, LONG_AGO) > self.timeouts.high
         self.contacts[node] = now
         self.arrivals[node] = now
         # The peer's silence is over, so `excuse` may shorten its next one.
@@ -141,7 +141,7 @@ class FailureDetector:
         for node, heard_at in self.contacts.items():
             is_recent = heard_at >= now - self.timeouts.high
             # Messages that arrive just after a connection broke may be the last ones of a dead process.
-            outlived_loss = heard_at >= self._lost.get(node, NEVER) + _LAST_WORDS_NS
+            outlived_loss = heard_at >= self._lost.get(node, LONG_AGO) + _LAST_WORDS_NS
             if is_recent and outlived_loss:
                 alive.add(node)
         return alive
@@ -293,7 +293,7 @@ class FailureDetector:
         # sends nothing else is asked at every second beat.
         quiet_since = now - self.timeouts.low * 2 // 3
         return [
-            self._beat(node, ack=self.contacts.get(node, NEVER) < quiet_since)
+            self._beat(node, ack=self.contacts.get(node, LONG_AGO) < quiet_since)
             for node in self.peers
         ]
 
@@ -320,7 +320,7 @@ class FailureDetector:
         """
         timeout_ns = self.timeouts.low
         # The moments from which one timeout must pass before a check.
-        timeout_starts = [self.contacts.get(node, NEVER) for node in self._leaders]
+        timeout_starts = [self.contacts.get(node, LONG_AGO) for node in self._leaders]
         if self._leads and self._is_idle:
             # An idle leader checks with its next beat, so its timeout starts that much earlier.
             timeout_starts.append(self._beat_at - timeout_ns)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from node.raft.messages import Heartbeat, Message
-from node.raft.types import NEVER, NodeId
+from node.raft.types import LONG_AGO, NodeId
 from node.wire.messages import NodeBeat
 
 
@@ -46,7 +46,7 @@ class RoundTrips:
         """Start a measurement for each outgoing message that wants an answer, unless a recent one is still open."""
         for message in messages:
             is_question = type(message) is Heartbeat or (type(message) is NodeBeat and message.ack)
-            if is_question and now - self._asked_at.get(message.to, NEVER) > timeout_ns:
+            if is_question and now - self._asked_at.get(message.to, LONG_AGO) > timeout_ns:
                 self._asked_at[message.to] = now
 
     def note_answer(self, message: Message, now: int) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.raft.types import NEVER
+from node.raft.types import LONG_AGO
 from node.runtime.backlog import SYNCS_AHEAD
 from wal.common.cached_disk import BACKLOG_NS_MAX, PAGE_BYTES
 from wal.common.devices import Disk
@@ -41,7 +41,7 @@ class SyncQueue:
     wait_ns: int = 0
     """The estimate."""
     _longest_ns: int = 0
-    _since: int = NEVER
+    _since: int = LONG_AGO
     """When the present period began. `_longest_ns` is the longest wait within it."""
 
     def configure(self, policy: SyncPolicy, added_ns: int, disk: Disk | None, groups: int) -> None:

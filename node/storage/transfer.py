@@ -41,7 +41,7 @@ from node.ports import (
     never_crossing,
 )
 from node.raft.messages import Message, SnapshotOffer
-from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
+from node.raft.types import LONG_AGO, GroupId, Index, LogStart, NodeId, Term
 from node.storage.pieces import FIRST_BYTES, PieceWindow
 from node.wire.messages import SnapshotFetch, SnapshotPart
 from wal.errors import WalError
@@ -76,7 +76,7 @@ class _Lent:
     index: Index
     file: ReadFile
     asked_at: int
-    verify_at: int = NEVER
+    verify_at: int = LONG_AGO
     """The earliest time at which a fetch from the start causes another verification."""
     verify_ns: int = VERIFY_NS
 
@@ -88,7 +88,7 @@ class _Backoff(NamedTuple):
     retry_at: int
 
 
-_NO_BACKOFF: Final = _Backoff(0, NEVER)
+_NO_BACKOFF: Final = _Backoff(0, LONG_AGO)
 
 
 @dataclass(slots=True)
@@ -108,7 +108,7 @@ class Fetch:
     queued_bytes: int = 0
     """What waited for the disk at that time."""
     size: int = 0
-    offered_at: int = NEVER
+    offered_at: int = LONG_AGO
     """When the source last offered any snapshot."""
     repeated_at: int = 0
     """When the receiver last sent a probe."""
@@ -157,11 +157,11 @@ class SnapshotTransfer:
         self._is_crossing = is_crossing
         self.lent: dict[NodeId, _Lent] = {}
         """For each peer that fetches a snapshot from us, the file that we keep open for it."""
-        self._offered_at = NEVER
+        self._offered_at = LONG_AGO
         """When any leader last offered us a snapshot."""
         self._backoffs: dict[GroupId, _Backoff] = {}
         """For each group whose last fetch failed, its pause before the next attempt."""
-        self._begin_at = NEVER
+        self._begin_at = LONG_AGO
         """Until then no group fetches, because a failed attempt has used the network."""
         self.refusal = ""
         """Why the last fetched snapshot could not be stored."""

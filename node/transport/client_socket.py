@@ -9,7 +9,7 @@ from typing import Final
 
 from node.limits import REQUESTS_BYTES_PER_TURN_MAX
 from node.ports import AddressedReply
-from node.raft.types import FOREVER, NEVER, Buffer
+from node.raft.types import FOREVER, LONG_AGO, Buffer
 from node.transport.nic import EmulatedNic
 from node.transport.replies import ReplyQueues
 from node.transport.sockets import Socket, drain
@@ -66,8 +66,8 @@ class ClientSocket:
     def put_back(self, messages: Sequence[ClientMessage]) -> None:
         """Make the next `receive` return these messages before any newer ones."""
         self._put_back += messages
-        # NEVER lies in the past, so the main loop calls `receive` without waiting.
-        self.due_ns = NEVER
+        # LONG_AGO lies in the past, so the main loop calls `receive` without waiting.
+        self.due_ns = LONG_AGO
 
     def send(self, replies: Sequence[AddressedReply]) -> list[bytes]:
         """Send or queue each reply. Return the clients that have disconnected."""
@@ -109,7 +109,7 @@ class MeteredClientSocket:
     @property
     def due_ns(self) -> int:
         """See `ClientSocket`. The peers share the NIC, and their port reports its deadline."""
-        return NEVER if self._arrived else self._socket.due_ns
+        return LONG_AGO if self._arrived else self._socket.due_ns
 
     def receive(self) -> Sequence[ClientMessage]:
         """Put the new requests into the emulated NIC, and return those that have passed it.

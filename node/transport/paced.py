@@ -28,7 +28,7 @@ import msgspec
 from node.faults.rules import FaultRules, Transit
 from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
-from node.raft.types import FOREVER, NEVER, Buffer, NodeId
+from node.raft.types import FOREVER, LONG_AGO, Buffer, NodeId
 from node.system.channels import PeerChannel
 from node.transport.pacer import SILENCE_NS, WAITING_BYTES_MAX, Pacer, Piece, flow_of
 from node.wire.codec import Sender, WireError
@@ -143,7 +143,7 @@ class PacedLinks:
             return True
         if peer not in self._in:
             return False
-        silent_ns = self._rules.true_ns() - self._in[peer].late_at.get(flow, NEVER)
+        silent_ns = self._rules.true_ns() - self._in[peer].late_at.get(flow, LONG_AGO)
         # The sender's pacer takes `SILENCE_NS` without progress for a stopped link. Allow twice that, with our lag.
         return silent_ns < 2 * (SILENCE_NS + self.lag_ns())
 
@@ -296,7 +296,7 @@ class PacedLinks:
             link = _Incoming()  # forgets the incomplete frames; their senders repeat them
             self._in[peer] = link
         # Remember when this flow last had a late piece, for `is_crossing`.
-        link.late_at[flow] = now if header.is_late else link.late_at.get(flow, NEVER)
+        link.late_at[flow] = now if header.is_late else link.late_at.get(flow, LONG_AGO)
         frame = link.join(flow, header, parts[2])
         try:
             return () if frame is None else _PARTS.decode(bytes(frame))

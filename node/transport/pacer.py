@@ -34,7 +34,7 @@ from typing import Final, NamedTuple
 from node.limits import KIB, MIB, PEER_HIGH_WATER_MARK
 from node.ports import Flow
 from node.raft.messages import Message
-from node.raft.types import FOREVER, NEVER
+from node.raft.types import FOREVER, LONG_AGO
 from wal.common.quantities import MS, SECOND
 
 QUEUE_NS: Final = 40 * MS
@@ -72,7 +72,7 @@ class Window:
         """A round trip that a smaller window would not shorten."""
         self.foreign_ns = 0
         """The part of a round trip that the windows of other links may cause."""
-        self._shrunk_at = NEVER
+        self._shrunk_at = LONG_AGO
         """When a long round trip last made the window shrink."""
 
     def restart(self) -> None:
@@ -174,17 +174,17 @@ class Pacer[T]:
         self._under_way = 0
         self._passed_bytes = 0
         """The bytes that `lets_pass` has let through whole since `_period_at`."""
-        self._moved_at = NEVER
+        self._moved_at = LONG_AGO
         """When the last receipt arrived, or when the wait for one began on an idle link."""
-        self._halved_at = NEVER
+        self._halved_at = LONG_AGO
         """When the window was last measured or halved. It decays from then on (`lets_pass`)."""
-        self._period_at = NEVER
+        self._period_at = LONG_AGO
         """When `lets_pass` began its current period, which lasts one round trip."""
         self._silence_ns = SILENCE_NS
         """How long the link may go without a receipt before it counts as stopped."""
         self._carried = 0.0
         """The confirmed bytes as of `_carried_at`, in a sum in which older bytes count less (`carried`)."""
-        self._carried_at = NEVER
+        self._carried_at = LONG_AGO
 
     @property
     def next_ns(self) -> int:
@@ -209,7 +209,7 @@ class Pacer[T]:
         A flow with waiting frames counts while receipts keep arriving. Any other flow counts for a while after its
         last late piece, because the answer to that message needs time too.
         """
-        at = self._moved_at if flow in self._flows else self._late_at.get(flow, NEVER)
+        at = self._moved_at if flow in self._flows else self._late_at.get(flow, LONG_AGO)
         return now - at < self._silence_ns
 
     def crossing(self, now: int) -> list[Flow]:

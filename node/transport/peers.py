@@ -29,7 +29,7 @@ from node.faults.rules import FaultRules
 from node.limits import MESSAGES_PER_FRAME_MAX
 from node.ports import Flow, IsCrossing, Unsent
 from node.raft.messages import Append, Message
-from node.raft.types import FOREVER, NEVER, NO_NODE, Buffer, NodeId
+from node.raft.types import FOREVER, LONG_AGO, NO_NODE, Buffer, NodeId
 from node.system.channels import PeerChannel
 from node.tracing.messages import NO_ROUTE
 from node.tracing.writes import WriteTracer
@@ -98,7 +98,7 @@ class PeerTransport:
     def release(self) -> int:
         """Let each stage send the delayed frames that are due. Return when to call `receive` and this method again.
 
-        The result is NEVER, which lies in the past, if received frames are ready for `receive`. `has_stages` stays
+        The result is LONG_AGO, which lies in the past, if received frames are ready for `receive`. `has_stages` stays
         True only while some stage is in use.
         """
         due_ns = FOREVER
@@ -114,7 +114,7 @@ class PeerTransport:
         if self.nic.is_used:
             due_ns = min(due_ns, self.metered.release())
             self.has_stages = True
-        return NEVER if self.metered.arrived else due_ns
+        return LONG_AGO if self.metered.arrived else due_ns
 
     def crossing_appends(self, peer: int) -> tuple[int, ...]:
         """Return the groups whose Appends to a peer are slow but still moving, in the pacer or in the emulated NIC."""

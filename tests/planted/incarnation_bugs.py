@@ -13,7 +13,7 @@ from node.kv import ids
 from node.kv.state import State
 from node.raft.core import Core
 from node.raft.reads import PendingReads
-from node.raft.types import FOREVER, NEVER, NO_INDEX
+from node.raft.types import FOREVER, LONG_AGO, NO_INDEX
 from node.runtime.leader_clock import LeaderClock
 from node.runtime.proposer import Proposer
 from node.transport import incarnations
@@ -46,7 +46,7 @@ def broken_connection_ends_the_promise():
     original = Core.forget_leader
 
     def planted(self, now, spread_ns):
-        self.promised_until = NEVER
+        self.promised_until = LONG_AGO
         original(self, now, spread_ns)
 
     return patch.object(Core, "forget_leader", planted)

@@ -246,9 +246,9 @@ class Transactions:
     ) -> Holder:
         """Take the transactional id `name` with a new epoch.
 
-        This fences its last holder, and aborts its open transaction. A holder that starts again passes its old
-        `epoch`, and gets `FencedError` if another producer has taken the id since. `timeout_ms` and `sweep_ms`
-        decide when its transactions expire (see `State`).
+        This fences its last holder, and aborts its open transaction. A new holder passes the `epoch` 0. One that
+        starts again passes its old epoch, and gets `FencedError` if another producer has taken the id since.
+        `timeout_ms` and `sweep_ms` decide when its transactions expire (see `State`).
         """
         if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
             raise LogError(
@@ -265,6 +265,7 @@ class Transactions:
                 raise _fenced(name, epoch, old)
             # The epoch jumps ahead to the clock, so that a restored cluster is unlikely to repeat one.
             next_epoch = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
+            # The caller's epoch stays resumable: if our answer is lost, it asks again with the same one.
             new = replace(old, name=name, epoch=next_epoch, resumable=epoch, timeout_ms=timeout_ms)
             new = replace(new, owner=self._owner, sweep_ms=sweep_ms)
             # Store the new state, and abort the open transaction if there is one. After a conflict, try again.

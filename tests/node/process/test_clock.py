@@ -9,7 +9,7 @@ from node.faults.rules import FaultRules, Rule
 from node.process import clock as clock_module
 from node.process.clock import RealClock
 from node.process.wrappers import wrap_groups
-from node.raft.types import FOREVER, NEVER
+from node.raft.types import FOREVER, LONG_AGO
 from node.transport.faulty import FaultyLinks
 from wal.common.quantities import SECOND
 
@@ -39,7 +39,7 @@ def test_wrappers_go_with_their_fault_but_the_skew_of_the_clock_stays(machine):
 
     assert wrapped(Rule(1, "cut", 0, FOREVER, links=((2, 3),))) is not groups
     assert wrapped() is groups
-    assert wrapped(Rule(2, "jump", 0, FOREVER, clocks=(1,), by_ns=5 * SECOND)).expiry_ns == NEVER
+    assert wrapped(Rule(2, "jump", 0, FOREVER, clocks=(1,), by_ns=5 * SECOND)).expiry_ns == LONG_AGO
     machine.slept_ns += SECOND
     assert clock.begin_turn() == 106 * SECOND
     assert wrapped().due_ns == 105 * SECOND

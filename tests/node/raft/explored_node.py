@@ -27,7 +27,7 @@ from node.raft.cause import Reason
 from node.raft.messages import Message, PreVoteReply, SnapshotOffer
 from node.raft.quiescence import _QUIET_BEATS
 from node.raft.state import _BLOCKED_CAMPAIGNS
-from node.raft.types import NEVER, Batch, BatchMeta, HardState, Membership, NodeId, Role, Term
+from node.raft.types import LONG_AGO, Batch, BatchMeta, HardState, Membership, NodeId, Role, Term
 from tests.node.raft.kit import MS, Node, make_batch
 
 TIMES = 1 << 45
@@ -157,7 +157,7 @@ class ExploredNode(Node):
 def receive(node: ExploredNode, message: Message, now: int) -> tuple[int, list[Message]]:
     """Let a node take a message. Return its time then, and messages that leave at once: none."""
     node.contacts.clear()
-    node.core.heard_at = NEVER
+    node.core.heard_at = LONG_AGO
     node.pass_to(node.core, message, now)
     return now, []
 
@@ -273,5 +273,5 @@ def essence(part: object, now: int) -> object:
         reply = values["last_reply"]
         values["last_reply"] = reply.commit, reply.declines  # only a policy reads the rest
     if values.get("promised_until", now + 1) <= now:
-        values["promised_until"] = NEVER
+        values["promised_until"] = LONG_AGO
     return tuple(essence(value, now) for value in values.values())

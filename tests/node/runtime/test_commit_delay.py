@@ -133,7 +133,9 @@ def test_a_load_at_a_fixed_rate_is_not_held(arrivals, per_step):
 
 
 @pytest.mark.parametrize(("writers", "held_steps_max"), [(1, 0), (2, 2 * DELAY // STEP)])
-def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_at_most_twice(writers, held_steps_max):
+def test_after_a_crowd_a_lone_writer_never_waits_and_two_wait_at_most_twice(
+    writers, held_steps_max
+):
     load = Load()
     load.closed_loop(20)
     load.run(30)

@@ -22,7 +22,7 @@ from node.dlog.refusals import Problem
 from node.hardware.notation import read_hardware
 from node.hardware.wires import CONNECTION_BYTES_MAX, with_headers
 from node.limits import CLIENT_HIGH_WATER_MARK, HANDED_BYTES_SHARED, MIB, UNSENT_REPLIES_BYTES_BUSY
-from node.raft.types import FOREVER, NEVER
+from node.raft.types import FOREVER, LONG_AGO
 from node.transport.admin import HIGH_WATER_MARK, AdminChannel, AdminPool, encode_request
 from node.transport.client_socket import ClientSocket
 from node.transport.clients import ClientChannel
@@ -147,7 +147,7 @@ def test_requests_and_replies_in_the_nic_keep_their_order_when_it_is_switched_of
     assert (taken, lane.unsent.frames_out) == ([], 0)
     nic.follow(read_hardware())
     lane.follow_nic(nic)
-    assert (lane.link, lane.link.due_ns) == (lane.socket, NEVER)
+    assert (lane.link, lane.link.due_ns) == (lane.socket, LONG_AGO)
     ask(3)
     lane.receive(sink)
     lane.send_replies([(b"reader", [b"3", b""])])

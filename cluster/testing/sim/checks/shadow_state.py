@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from node.raft.types import (
-    NEVER,
+    LONG_AGO,
     NO_INDEX,
     NO_NODE,
     NO_TERM,
@@ -137,7 +137,7 @@ class NodePicture:
         self.role = Role.FOLLOWER
         self.commit = NO_INDEX
         self.applied = NO_INDEX
-        self.promised_until = NEVER
+        self.promised_until = LONG_AGO
         """By its own clock: until when a lease may rely on it."""
         self.start = NO_INDEX
         """The compaction point. `log` holds the batches after it."""
