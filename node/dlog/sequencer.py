@@ -524,27 +524,27 @@ class Sequencer:
         self.began_ns.setdefault(phase, self._loop.now)
         self._known.changed.fire()
 
-    async def _commit(self, start: int = 0) -> None:
-        """Propose our partition state to Raft with a checkpoint at `released`, and wait until it is applied.
+    async def _commit(self, trim_below: int = 0) -> None:
+        """Checkpoint the partition at `released` through Raft, and wait until that is applied.
 
-        First make the records below the checkpoint durable. If `start` is above the partition's start, the new
-        state also trims the records below it.
+        The records below the checkpoint are made durable first. The same proposal trims those below `trim_below`.
         """
-        producers, opened = self.producers()
-        checkpoint = Checkpoint(self.released, self.totals, producers, opened)
+        producers, open_transactions = self.producers()
+        checkpoint = Checkpoint(self.released, self.totals, producers, open_transactions)
         assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
         await self.syncs.reach(checkpoint.offset)
         # Another commit may have proposed a newer checkpoint during that wait.
         checkpoint = max(checkpoint, self._state.checkpoint, key=attrgetter("offset"))
-        if start > self._state.start:
-            self._state = replace(self._state, start=start)
+        if trim_below > self._state.start:
+            self._state = replace(self._state, start=trim_below)
         assert self._state.start <= checkpoint.offset, "only released records are trimmed"
-        assert checkpoint.stable <= checkpoint.offset
+        assert checkpoint.stable <= checkpoint.offset, "no open transaction begins later"
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
         version = self._state.version
         # Raft refuses proposals during a leadership transfer. If the transfer succeeds, this task is cancelled.
         while not self._host.proposals.propose(self._id, self.term, self._state):
             await self._loop.sleep(10 * MS)
+        # `_state` is what we have proposed, and `_known.state` is what Raft has committed.
         await self._loop.until(lambda: self._known.state.version >= version, self._known.changed)
 
     async def _write_checkpoints(self) -> None:

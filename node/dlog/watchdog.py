@@ -102,10 +102,9 @@ class Watchdog:
     async def _run(self) -> None:
         """Periodically try to free the groups that cannot commit.
 
-        Also check whether a partition's preferred leader, which gave it up because it could not serve it, has
-        recovered.
-        While groups stay stuck, the probes become rarer and get longer timeouts, because all disks may just be
-        slow.
+        While groups stay stuck, the probes become rarer and get longer timeouts, because all disks may just be slow.
+
+        Also check whether the preferred nodes that had to give up their groups can lead again.
         """
         loop = self._loop
         timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
@@ -118,9 +117,9 @@ class Watchdog:
                 timeouts = growing_timeouts(PROBE_TIMEOUT_NS_MIN)
                 retry_at = LONG_AGO
             elif loop.now >= retry_at:
-                wait_ns = max(next(timeouts), self._liveness.probe_timeout_ns)
-                retry_at = loop.now + wait_ns
-                await self._free(stuck, wait_ns)
+                timeout_ns = max(next(timeouts), self._liveness.probe_timeout_ns)
+                retry_at = loop.now + timeout_ns  # the next attempt must not overlap this probe
+                await self._free(stuck, timeout_ns)
             if loop.now >= self._recheck_at:
                 self._recheck_at = loop.now + self._root.policy.config.transfer_ns
                 await self._recheck_preferred()

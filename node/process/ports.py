@@ -74,8 +74,11 @@ class PeerPort:
         The connections follow changes of the membership, and those that stay broken are opened again.
         """
         sockets = self._sockets
-        # `has_stages` means that frames may be waiting in a fault, in the pacer or in the emulated NIC.
-        release_at = self._transport.release() if self._transport.has_stages else FOREVER
+        release_at = FOREVER
+        # An injected network fault, the pacer or the emulated NIC may hold frames back.
+        if self._transport.has_stages:
+            # This sends the frames that are due, and returns when the next one is.
+            release_at = self._transport.release()
         if self._node.detector.peers != sockets.peers:
             self._follow_members()
         # Connections were opened or closed since the last turn.

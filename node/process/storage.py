@@ -29,8 +29,12 @@ class NodeStorage:
     def __init__(
         self, config: NodeConfig, start: Start, wake: Wake, opening: contextlib.ExitStack
     ) -> None:
-        """Open all storage except the Raft log, which is open in `start`. Register the cleanups with `opening`."""
-        # The store tells the guard how far the log is durable, and uses `wake` to interrupt the main loop's wait.
+        """Open the snapshots, the engines and the distributed log. `start` holds the Raft log, which is already open.
+
+        The callbacks that release them go onto `opening`, which runs them if the start fails or the node ends.
+        """
+        # The store tells the guard, which detects lost log files, how far the log is durable.
+        # `wake` lets the log's thread interrupt the main loop's wait.
         self.store = WalStore(start.log, start.recovered, wake, start.guard.reached)
         self.store.emulated = start.disk.emulated
         self.snapshots = self._open_snapshots(config, start, wake, opening)

@@ -64,7 +64,10 @@ class Dialer(NamedTuple):
 
 
 def dialers(host: str, port: int) -> list[Dialer]:
-    """Return the sockets that wait for an answer from an IPv4 address. Only Linux tells. Raises OSError."""
+    """Return the TCP sockets whose `connect` to this IPv4 address and port is still unanswered.
+
+    This works only on Linux. Raises OSError if the kernel cannot be asked.
+    """
     found = []
     for family, row in _rows(socket.IPPROTO_TCP, _SYN_SENT):
         connection = _connection(family, row)

@@ -50,7 +50,10 @@ class RefusedConnections:
         self._kernel.close()
 
     def ports(self, seconds: float) -> Iterator[int]:
-        """For `seconds`, yield the destination port of each refused connection, when its caller closes the socket."""
+        """For `seconds`, yield the destination port of each refused connection.
+
+        The kernel reports a connection only when the program that attempted it closes its socket.
+        """
         deadline = monotonic() + seconds
         while (left_s := deadline - monotonic()) > 0:
             self._kernel.settimeout(left_s)
@@ -59,9 +62,9 @@ class RefusedConnections:
             except TimeoutError:
                 return
             except OSError as error:
-                if error.errno != errno.ENOBUFS:  # the kernel has dropped some events
-                    raise
-                continue
+                if error.errno == errno.ENOBUFS:
+                    continue  # the kernel has dropped some events; read the later ones
+                raise
             # The address field has 16 bytes. An IPv4 address is at its start, or in an IPv6 socket after a prefix.
             family, port, address = _EVENT.unpack_from(event)
             address = (

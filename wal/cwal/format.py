@@ -118,8 +118,9 @@ def read_entries(
 ) -> Iterator[CwalEntry]:
     """Yield the entries of a file from the offset `start` on, up to the first invalid one.
 
-    At the end, this fills in `stop` with where and why the reading ended. `empties` says whether an entry without
-    data is valid or counts as damage. In both cases, the reading ends where only zeros remain.
+    At the end, this fills in `stop` with where and why the reading ended, and where valid entries resume.
+    `empties` says whether an entry without data is valid or counts as damage. In both cases, the reading ends where
+    only zeros remain.
 
     The file is read in chunks of 4 MiB, or of one entry if that is larger. The data of each entry is a view that
     keeps its chunk in memory.
@@ -129,7 +130,7 @@ def read_entries(
     chunk = memoryview(b"")
     chunk_offset = 0
     while offset < size:
-        # Read a new chunk if the current one ends before even an empty entry would.
+        # Read a new chunk, unless this one holds the shortest possible entry or the rest of the file.
         if min(offset + OVERHEAD_BYTES, size) > chunk_offset + len(chunk):
             chunk = memoryview(file.pread(CHUNK_BYTES, offset))
             chunk_offset = offset

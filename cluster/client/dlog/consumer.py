@@ -238,8 +238,8 @@ class Consumer(Closing):
     def _read_next(self, number: int) -> None:
         """Start the next read of a partition in the background, or mark the partition as finished.
 
-        It is finished if it was closed and is read completely, or if a consumer that does not follow has reached its
-        end.
+        It is finished if it was closed and is read completely, or, with `follow=False`, if it is read up to where it
+        ended when the consumer was opened.
         """
         session = self._admin.session
         if number not in self._readers:
@@ -249,7 +249,9 @@ class Consumer(Closing):
         reader = self._readers[number]
         if reader.has_ended or (self._ends is not None and reader.offset >= self._ends[number]):
             self._finished.add(number)
-            if self._ends is None:  # it was split or merged, so `wait` must look up its successors
+            follows = self._ends is None
+            if follows:
+                # A followed partition ends only by a split or a merge, so `wait` must look up its successors.
                 self._is_outdated = True
         else:
             self._reads[number] = session.submit(partial(reader.read, self._admin.deadline()))

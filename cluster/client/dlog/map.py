@@ -143,9 +143,12 @@ class Map:
 
 
 class _FencedMap(Map):
-    def __init__(self, shared: Map, guard: Compare, refusal: Callable[[], ClientError]) -> None:
-        super().__init__(shared.loop, shared._submit, shared.wall_ms)
-        self._shared = shared
+    """A map whose `change` takes effect only while `guard` holds (see `Map.fenced`)."""
+
+    def __init__(self, inner: Map, guard: Compare, refusal: Callable[[], ClientError]) -> None:
+        """Wrap `inner`. `refusal` builds the error that `change` raises if `guard` does not hold."""
+        super().__init__(inner.loop, inner._submit, inner.wall_ms)
+        self._inner = inner
         self._guard = guard
         self._refusal = refusal
 
@@ -154,7 +157,7 @@ class _FencedMap(Map):
 
         After a failure, a second transaction tests the guard alone, to tell it apart from a failure of `compares`.
         """
-        revision = await self._shared.change([self._guard, *compares], steps)
-        if not revision and not await self._shared.change([self._guard], []):
+        revision = await self._inner.change([self._guard, *compares], steps)
+        if not revision and not await self._inner.change([self._guard], []):
             raise self._refusal()
         return revision
