@@ -15,7 +15,8 @@ and if they come evenly, they form many small batches.
 
 The leader then holds a batch until it has N requests, for at most the delay. A wait *fails* if the delay runs out, because
 the writers have left, or if more than N requests arrive. Regular bursts can imitate a closed loop until they fail this test.
-So after a failed wait the leader forgets its evidence and pauses, twice as long each time.
+So after a failed wait the leader forgets its evidence and pauses, twice as long each time. It excuses only a rare timeout
+of a loop that has proved itself, because a busy machine makes writers late.
 """
 
 from __future__ import annotations
@@ -35,11 +36,12 @@ _REPEATS_MIN: Final = 10
 _BATCHES_MAX: Final = 4
 """A batch is large if it has at least a quarter of the requests that the leader holds."""
 _TRUSTED_BATCHES: Final = 8
-"""After so many batches with all writers, one timeout is put down to a busy machine, and the evidence stays."""
-_NEXT_TURN_NS: Final = 1
+"""After so many batches with all writers, one timeout is excused. The next one is only after `_SAMPLES_KEPT` more."""
+NEXT_TURN_NS: Final = 1
+"""A wait of this length lasts until the next turn, which must follow without a sleep."""
 _PAUSE_NS_MIN: Final = 25 * MS
 _PAUSE_NS_MAX: Final = 6_400 * MS
-"""A load that keeps imitating a closed loop has one delayed batch in this time."""
+"""A load that keeps imitating a closed loop has a few delayed batches in this time."""
 
 
 class CommitDelay:
@@ -62,6 +64,7 @@ class CommitDelay:
         """Whether the leader has held just one request during the whole present wait."""
         self._complete_batches = 0
         """The batches since the last timeout at whose answer all writers were present."""
+        self._batches_for_excuse = _TRUSTED_BATCHES
         self._pause_ns = _PAUSE_NS_MIN
         self._paused_until = LONG_AGO
         """After a failed wait, no samples are taken until then. `_pause_ns` is the length of the next such pause."""
@@ -116,16 +119,22 @@ class CommitDelay:
             if is_waiting:
                 self._ends_at = FOREVER
                 return 0
-            return _NEXT_TURN_NS
+            return NEXT_TURN_NS
         if 0 < left_ns <= self.delay_ns:  # more is left only if the clock was set back
             return left_ns
         # The delay has run out before the missing writers came.
-        if is_waiting and self._complete_batches >= _TRUSTED_BATCHES:
+        if is_waiting and self._complete_batches >= self._batches_for_excuse:
+            # Short jobs that each end with a few writes would otherwise be excused, and wait, every time.
+            self._batches_for_excuse = _SAMPLES_KEPT
             self._complete_batches = 0
             self._ends_at = FOREVER
         else:
             self._back_off(now)
         return 0
+
+    def end_wait(self) -> None:
+        """Forget a wait whose writes have left for another reason, so that later writes do not inherit it."""
+        self._ends_at = FOREVER
 
     def _is_worth_waiting(self, backlog: Backlog, proposed: int) -> bool:
         """Tell whether writers of the closed loop are missing from the backlog, and can arrive in time."""

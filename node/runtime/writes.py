@@ -22,7 +22,7 @@ from node.raft.quorum import quorum_size
 from node.raft.types import FOREVER, NO_NODE, Index, Term
 from node.runtime.applier import AppliedBatch
 from node.runtime.backlog import Backlog, Piece, Queued, completed
-from node.runtime.commit_delay import CommitDelay
+from node.runtime.commit_delay import NEXT_TURN_NS, CommitDelay
 from node.runtime.proposer import Proposer
 from node.runtime.retries import LARGE_BYTES, SLOW_NS, Retries
 from node.runtime.shared import Shared, refuse
@@ -66,6 +66,8 @@ class Writes:
         self.entries_acked = 0
         self.due_at = FOREVER
         """When the commit delay ends, if the backlog waits for it (ns)."""
+        self.needs_next_turn = False
+        """Whether the backlog waits only for the next turn. A deadline cannot say so while a fault stops the clock."""
         self.writes_max = 0
         """The most writes in a batch (`node.runtime.backlog`); 0: no limit."""
         self.writes_ahead = 0
@@ -193,6 +195,7 @@ class Writes:
         core = self._core
         was_delayed = self.due_at != FOREVER
         self.due_at = FOREVER
+        self.needs_next_turn = False
         if core.leadership is None:
             # Until a new leader is known, the backlog waits. Then the refusals can name that leader.
             if core.leader != NO_NODE:
@@ -201,10 +204,14 @@ class Writes:
             return
         # The commit delay expects several clients to write again soon, and may wait to put them into one batch.
         if self._commit_delay.writers and not self._lease_is_ending(now):
+            if not was_delayed:
+                # An ending lease or a lost leadership may have cut the last wait short.
+                self._commit_delay.end_wait()
             true_now = self._meter.clock()  # a fault may stop Raft's clock, but not this one
             wait_ns = self._commit_delay.wait_ns(self.backlog, self._proposed_requests, true_now)
             if wait_ns:
                 self.due_at = now + wait_ns
+                self.needs_next_turn = wait_ns == NEXT_TURN_NS
                 return
         self._propose_backlog(now, was_delayed=was_delayed)
 

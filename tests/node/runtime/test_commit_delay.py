@@ -226,3 +226,49 @@ def test_a_writer_that_has_gone_ahead_alone_joins_the_others_in_the_next_batch()
     load.arrive(load.step + 5, 19)
     load.run(40, comes_back_after=2)
     assert load.batches[-5:] == [1, 19, 20, 20, 20]
+
+
+def test_a_burst_joins_its_first_request_at_which_the_leader_woke():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20)
+    before = load.leader.core.log.last_index
+    load.arrive(load.step)
+    load._submit_due()
+    load.leader.turn()
+    assert load.leader.core.log.last_index == before
+    assert load.leader.multi.has_backlog, "the loop must not sleep, also under a clock fault"
+    load.arrive(load.step, 19)
+    load._submit_due()
+    load.leader.turn()
+    assert load.leader.core.log.last_index == before + 20
+    assert not load.leader.multi.has_backlog
+
+
+def test_a_lone_write_does_not_inherit_a_wait_that_a_lease_has_cut_short():
+    load = Load()
+    load.closed_loop(20)
+    load.run(20)
+    load.arrive(load.step + 1, 2)
+    load.run(1)
+    with patch.object(Proposer, "lease_left_ms", return_value=5):
+        load.run(1)
+    load.run(10)
+    load.held_steps = 0
+    load.arrive(load.step + 1)
+    load.run(5)
+    assert (load.held_steps, load.batches[-2:]) == (0, [2, 1])
+
+
+def test_the_tail_of_a_second_short_job_is_not_excused():
+    load = Load()
+    load.closed_loop(20)
+    evidence = []
+    for _job in range(2):
+        load.run(150, comes_back_after=2)
+        load.run(20)
+        load.arrive(load.step + 1, 10)
+        load.run(DELAY // STEP + 15)
+        evidence.append(load.writes.gathered_writers)
+        load.arrive(load.step + 1, 20)
+    assert evidence == [20, 0]

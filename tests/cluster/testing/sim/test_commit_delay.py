@@ -7,7 +7,7 @@ import pytest
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.world import World
-from node.runtime.commit_delay import CommitDelay
+from node.runtime.commit_delay import NEXT_TURN_NS, CommitDelay
 from tests.support.suites import sized
 
 
@@ -31,4 +31,4 @@ def test_seeds_pass_in_which_leaders_hold_writes_back(monkeypatch):
     for seed in range(1, sized(4, 200)):
         outcome = outcome_of(World(crowded(seed)))
         assert not isinstance(outcome, SeedFailure), str(outcome)
-    assert sum(map(bool, waits)) > 10
+    assert sum(wait > NEXT_TURN_NS for wait in waits) > 10
