@@ -1,7 +1,5 @@
 """Creates the groups of one node from its recovered log. A process and the simulator both use this."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

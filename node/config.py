@@ -13,8 +13,6 @@ not that of the cluster. Unknown keys are refused, so that a misspelt setting is
 ignored.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

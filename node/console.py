@@ -1,7 +1,5 @@
 """Writes a node's messages to stderr, which the supervisor sends to `nI/node.log`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

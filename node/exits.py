@@ -1,7 +1,5 @@
 """The exit codes of a node process (docs/reference/exit-codes.md), and the error that contains one."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

@@ -3,8 +3,6 @@
 A directory has a file `FORMAT`, such as "format 1". A JSON object has the field `format`.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

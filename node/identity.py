@@ -9,8 +9,6 @@ node has run before: it contained votes and entries that other nodes rely on (do
 The file is written atomically: temporary file, fsync, rename, fsync of the directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

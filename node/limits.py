@@ -4,8 +4,6 @@ Every queue, batch, frame and table has a limit. One that only a single file nee
 that file.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1 << 10

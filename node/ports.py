@@ -4,8 +4,6 @@ The package `node.runtime` calls them. There are two implementations: in a real 
 (`node/process/wiring.py`) and in the simulator (`cluster/testing/sim`). Only `LogStore.read` may wait for the disk.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Generator, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -14,8 +14,6 @@
 | memory of an engine on disk | group | a node has at most `node.config.ENGINE_GROUPS_MAX` engines |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

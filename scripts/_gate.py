@@ -6,8 +6,6 @@ library. A failing stage does not stop the later ones. The closing line is the l
 tests, the failed ones, and the reason of every skip. A skip for a reason that `EXPECTED_SKIPS` does not hold fails.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

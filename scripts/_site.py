@@ -4,8 +4,6 @@ The pages stay plain Markdown, as GitHub and `raftdeck docs` show them. What Sph
 reads them: the sidebar, with the sections of the manual's index, and a page for each link to a folder.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -4,8 +4,6 @@ The suite has every test function. Of a matrix it has the core's cells and a few
 part of a share, narrow it with `-k`, because a path changes how the tests are divided.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

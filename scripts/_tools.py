@@ -4,8 +4,6 @@ Most go into directories beside the pinned servers. Debian's go into the system,
 would start a service; such a package is only unpacked. This module needs only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Generates cluster/emulator/knobs/typed.py from `cluster.emulator.knobs.table`. `python -m scripts.reference` writes it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Generates cluster/emulator/faults/typed_verbs.py from `cluster.emulator.faults.table`. `python -m scripts.reference` writes it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -6,8 +6,6 @@ clean environment first contains only the wheel and its declared dependencies. T
 that has its own modules `cluster`, `node`, `wal` and `dashboard`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -15,8 +15,6 @@ compare the lines `Collected`. The total includes the imports and the simulator,
 `--plain` switches the profile function off, because it would add its own instructions to each call.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping

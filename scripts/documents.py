@@ -1,7 +1,5 @@
 """Makes docs/explanation/documents.md and its charts from documents.toml. scripts/performance.py writes them."""
 
-from __future__ import annotations
-
 import math
 import string
 import textwrap

@@ -4,8 +4,6 @@ The claims and the page on the five documents use the same file of measurements,
 tests/repo/test_performance.py fails if a page differs from what this would write.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

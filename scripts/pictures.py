@@ -3,8 +3,6 @@
 The pictures show speeds, so take them on a quiet machine. `etcd` needs etcd on PATH, and `report` Chromium or Chrome.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -4,8 +4,6 @@ tests/repo/test_docs.py fails if a page differs from what this would write. It a
 and exports, and the pages of `scripts.python_reference`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from inspect import cleandoc
 from pathlib import Path

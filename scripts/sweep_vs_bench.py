@@ -5,8 +5,6 @@ The bench sends at most four requests at a time, and puts further writes into th
 same load for both.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """What every test run shares: the right packages, a clean environment, and the plugins of tests/support."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import hashlib

@@ -1,7 +1,5 @@
 """Checks the arguments of the log's public functions, before anything is queued or written."""
 
-from __future__ import annotations
-
 import math
 import operator
 import os

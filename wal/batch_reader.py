@@ -4,8 +4,6 @@ It reads the segments through files of its own and takes no lock. A concurrent t
 failed read is damage only if the wanted record is still live afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 

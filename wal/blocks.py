@@ -19,8 +19,6 @@ The alternative is to pad every write to a block with a frame of its own. That w
 per write, and add a kind of record that every reader must know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from mmap import mmap
 from typing import Final

@@ -17,8 +17,6 @@ A position is a segment number and an offset in that segment. The uid of a segme
 frames carry. To trim a log is to remove its oldest records; a segment without remaining records is released.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from struct import Struct
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ truncation removes a group's newest entries, and a release removes its oldest, u
 remaining entries are "live". A live batch may be appended again as a copy, so that its old segment can be freed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 

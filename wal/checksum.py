@@ -4,8 +4,6 @@ crcmod is the reference. At first use, a faster implementation is compared with 
 only if both agree. Measured on an AMD EPYC at 64 KiB: `crc32c` 24 GB/s, crcmod's C extension 0.45 GB/s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module

@@ -16,8 +16,6 @@ error that names the missing package.
 against the length of the result afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum
 from functools import cache

@@ -17,8 +17,6 @@ Every driver uses this thread, including `inline`. In power-loss mode, the emula
 of their directory, and appends wait for that.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The errors of a log. Every text says what is wrong, where, and what to do next."""
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

@@ -9,8 +9,6 @@ A `TunableFilesystem` can also bypass the page cache, sync with every write, and
 cache. Which of these work depends on the directory, so a log asks for its `capabilities` first.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -32,8 +32,6 @@ A segment is one file of the log. `segment_uid` is a random number for each use 
 frames in a reused file are recognised. `durable_pos` says how far the log was durable when the frame was built.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from struct import Struct, error, unpack_from

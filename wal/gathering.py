@@ -5,8 +5,6 @@ Each entry of a batch is one write, and so is any other record. An atomic append
 A "group" here is the records that share one write and sync (group commit). While they wait for more, they "gather".
 """
 
-from __future__ import annotations
-
 from wal.policy import SyncPolicy
 from wal.record_queue import Queue
 

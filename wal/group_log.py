@@ -17,8 +17,6 @@ entry. A release removes the oldest entries (compaction), and a truncation the n
 The log's files are segments. Each begins with a checkpoint, which summarises every group at that point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial

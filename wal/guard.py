@@ -3,8 +3,6 @@
 A process can go on writing to a deleted file, and syncing it, but nobody will ever read that.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Final, NamedTuple
 

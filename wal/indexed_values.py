@@ -1,7 +1,5 @@
 """A view of a dictionary's values that can be indexed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, ValuesView
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """The values between the committer and its caller: append handles, jobs, and the end of a log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from sys import is_finalizing

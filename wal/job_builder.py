@@ -11,8 +11,6 @@ caller when its append is complete. A flush is a marker in the queue that writes
 "buffered" log normally skips the sync. The "index" of a Raft group (`GroupLog`) says where its batches are stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

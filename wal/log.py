@@ -18,8 +18,6 @@ Terms:
 * A log is "sealed" by a clean stop, and "poisoned" by an I/O error, after which it refuses all writes.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A crash may happen between any two. A failed operation may be repeated, except those in `BARRIERS`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -16,8 +16,6 @@ A job is a list of disk operations from the committer, typically a write and a s
 append is complete. After an error the log is "poisoned": it fails all unfinished handles and refuses further writes.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

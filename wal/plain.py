@@ -22,8 +22,6 @@ batches. The "reserve" is disk space that the log allocates in advance, so that 
 The "sparse index" knows the first batch of each MiB, which it calls a span. `Wal.raw` is the underlying `Log`.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable, Iterator

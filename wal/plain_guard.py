@@ -7,8 +7,6 @@ The bookmark is a small file beside the log. It says how far the log was durable
 missing data. It also stores the trimmed index, up to which the program has removed its oldest records.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from wal.bookmark import Bookmark, BookmarkFile

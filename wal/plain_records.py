@@ -4,8 +4,6 @@ A record is "trimmed" if the program has removed it from the start of the log, a
 restore it. All other records are "live". A batch is the records of one append.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -6,8 +6,6 @@ sets of fields. `TUNING` is the table of parameters in the tuning guide of the B
 a file system cannot do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache

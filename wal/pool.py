@@ -11,8 +11,6 @@ A segment is one file of the log, and the head is the log's end. A spare is a fi
 segment. "Room" is the free disk space that the writes of clients may use.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

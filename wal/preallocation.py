@@ -5,8 +5,6 @@ describes the end of the log: `offset` is where the frames end in the current se
 that file is prepared. A block is "prepared" if it was written or reserved before the log needs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

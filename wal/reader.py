@@ -6,8 +6,6 @@ A segment is one file of the log, and a frame is a stored record (`wal.frame`). 
 random uid that all its frames carry. A frame with another uid is left from an earlier use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from struct import Struct

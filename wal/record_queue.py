@@ -8,8 +8,6 @@ records of one append. A copy is a batch that is appended again, so that its old
 of a group are the index up to which its entries are released (compacted), and the index of its next entry.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from itertools import chain

@@ -31,8 +31,6 @@ offset. A segment's uid is a random number that all its frames carry. A frame's 
 durable when the frame was built. The checkpoint, a segment's first frame, summarises every Raft group at that point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field

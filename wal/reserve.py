@@ -22,8 +22,6 @@ segments; it is false when it is empty. `pool.has_room` says whether the disk ha
 is a record with entries. A release is a record that drops old entries, so that their segments can be freed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

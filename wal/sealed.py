@@ -7,8 +7,6 @@ directory is synced. The next open removes it, durably, before it appends anythi
 every frame up to its end position must be there, and any damage is corruption.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from struct import Struct
 from typing import Final

@@ -11,8 +11,6 @@ newest entry. Both are 0 if the group has no live entry. They let recovery notic
 A position is `number << 32 | offset`: it only grows over the life of a log.
 """
 
-from __future__ import annotations
-
 import re
 from struct import Struct, error
 from typing import Final

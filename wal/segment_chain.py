@@ -10,8 +10,6 @@ Terms: a segment is one file of the log, and the head is the log's end. A group 
 is to delete its file, or to keep it in the pool as a "spare" for reuse. A "buffered" log does not sync every write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A segment is one file of the log. A spare file is not part of the log: it waits 
 (`wal.deleter`) deletes files on a thread of its own, because that can take seconds.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing
 from sys import is_finalizing

@@ -1,7 +1,5 @@
 """Reads single batches of an open log by their position, and keeps the files of recent segments open."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

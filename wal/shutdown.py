@@ -9,8 +9,6 @@ for a thread or a lock: the caller performs the writes itself. If a thread was s
 writer fails instead, and the files are as after `kill -9`.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import time

@@ -8,8 +8,6 @@ first batch of each KiB has a "mark", which packs its index and position into on
 remove them from the start of the log.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from dataclasses import dataclass, field

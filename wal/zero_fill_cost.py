@@ -7,8 +7,6 @@ If two steps of zeros in a row each delay a sync by more than 200 ms, at less th
 blocks of the next 256 MiB, and then tries one step again. This does not apply to `io=direct` or `sync=o_dsync`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 SLOW_NS: Final = 200_000_000

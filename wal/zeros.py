@@ -1,7 +1,5 @@
 """Counts the zeros with which this process prepares files, so that metrics can show them apart from data."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

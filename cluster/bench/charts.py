@@ -1,7 +1,5 @@
 """Line charts and bar charts as SVG elements, for the pages of the benches and the pictures of the manual."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ All methods read the same file and judge it, by turns (A B C A B C …). The tim
 comes from `cluster.testing.check.sample`, so it is linearizable. 1 % of its operations have an unknown outcome.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import statistics

@@ -1,7 +1,5 @@
 """The processes that a benchmark starts. They answer each line with JSON, and end with the benchmark."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """How benches start a cluster of raftdeck, and the measurements that several of them take on it."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import shutil

@@ -9,8 +9,6 @@ host's part is an estimate: the lateness of the devices, and the time in which t
 core. With several writes in flight, each of them waits for only a part of that time.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The harness of all benches: common settings, the checks before a run, interleaved rounds, and the report."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import shutil

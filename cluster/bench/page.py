@@ -1,7 +1,5 @@
 """The results of a bench for people: sections that become text for a terminal, or one HTML or SVG file."""
 
-from __future__ import annotations
-
 import html
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """`bench policies`: one fsync per write beside group commit, by turns on one running cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ A goal is a speed or a size that the project aims at, so it never decides the ex
 same fields, and counts wrong results.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -4,8 +4,6 @@ Seeds of the profiles lite and swarm run in one process, by turns. The rate is s
 The report also has the rate by the wall clock, which depends on other programs.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The cluster of `bench dashboard`: its load, and what the kernel and the nodes report about it."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

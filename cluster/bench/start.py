@@ -8,8 +8,6 @@
 Commands run as processes, as in a shell. Each round measures every case once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Draws a sweep with the charts of the benches."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Final

@@ -6,8 +6,6 @@ version: `--python` selects the installation. Each part gets a new directory and
 A case runs once, and counts CPU time, which other load changes much less than elapsed time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -14,8 +14,6 @@ A *place* is the index of an operation in its bulk. A *stamp* is what lets the n
 session, the sequence number, and `acked_below`, below which the client needs no more answers.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, count

@@ -1,7 +1,5 @@
 """The client of etcd's JSON gateway, for loads, tests and benchmarks. The members of PySyncObj answer the same requests."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

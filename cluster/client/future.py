@@ -1,7 +1,5 @@
 """`ClientFuture`: the result of an operation of a `Client` that may not have ended yet."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from sys import is_finalizing

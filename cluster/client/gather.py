@@ -1,7 +1,5 @@
 """A range over all groups: asks each group and merges the answers in key order."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 from typing import Final
 

@@ -13,8 +13,6 @@ A *turn* is one round of the engine's work: it reads replies, delivers results, 
 calls means to leave them in the engine's inbox for a moment, so that they share one request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

@@ -10,8 +10,6 @@ On a disk with slow syncs, that would only add syncs. A *probe* tells the two ap
 The *window* is the number of requests that may be in flight at once, and a `Flight` is one such request.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from cluster.client.request import Flight, WriteFlight

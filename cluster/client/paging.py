@@ -4,8 +4,6 @@ There is no I/O here. A `Dialogue` is a generator that yields queries and is sen
 `read_all` runs it with the transport of the caller: a thread, asyncio, or the distributed log's loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from typing import Final
 

@@ -14,8 +14,6 @@ client needs no more answers below that number. A *bulk* is many operations subm
 write is one outside a bulk. The *window* limits the number of requests in flight.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The typical accident is a loop that deletes or copies every key of a scan. The c
 anything, so the nodes apply stored entries as they always did.
 """
 
-from __future__ import annotations
-
 from cluster.client.bulk import Writes
 from cluster.client.types import DefiniteError
 from node.kv import model

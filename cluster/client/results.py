@@ -4,8 +4,6 @@ A *bulk* is many operations that were submitted in one call, and a `BulkPart` is
 `Outcomes.run` is a compact form of a reply's outcomes, which is set only if all of them are OK.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

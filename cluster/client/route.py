@@ -14,8 +14,6 @@ events lead to the same choices.
 A *pinned* route always uses one given node. A *silent* node is one whose answer has timed out.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from cluster.client.shared import Shared

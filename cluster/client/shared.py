@@ -1,7 +1,5 @@
 """What the pipelines of one client share: its requests, its output, and the numbers that it uses once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from cluster.client.request import Flight

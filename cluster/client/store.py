@@ -8,8 +8,6 @@ To create a key, and to write under a lock:
         store.do(Txn([held.guard], [Put(b"pages", b"7")]))
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import secrets

@@ -5,8 +5,6 @@ may have been applied, or may still be). Careful callers and `raftdeck check` ne
 difference. A read changes nothing, so a failed read is always definite.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields

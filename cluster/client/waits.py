@@ -4,8 +4,6 @@ It does no I/O. A node answers such reads in any order and at any time. So each 
 share neither a window nor a route with other requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, override
 

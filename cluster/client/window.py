@@ -4,8 +4,6 @@ Each sending of a request (a `Flight`) is an *attempt* with its own request id. 
 its timeout. It restarts when the attempt before it is answered, so that waiting in line does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from cluster.client.pace import Pace

@@ -5,8 +5,6 @@ the daemons, such as those of the clients. Only then does it run `__del__` metho
 So once `sys.is_finalizing()`, nothing may start a thread, wait for one, or take a lock that one may have held.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import weakref

@@ -3,8 +3,6 @@
 A library raises and catches the subclasses of `CommandError`. Only a command line reads `exit_code`.
 """
 
-from __future__ import annotations
-
 import os
 import traceback
 from collections.abc import Mapping

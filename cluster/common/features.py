@@ -1,7 +1,5 @@
 """Refuses what this operating system cannot do."""
 
-from __future__ import annotations
-
 from cluster.common.exits import UnfitEnvironmentError
 from node.system.features import refusal
 

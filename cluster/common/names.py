@@ -5,8 +5,6 @@ raftdeck numbers its nodes from 1, and a user's program from 0: the last node is
 and JSON keys use `NUMBERED` in every cluster. `tests/repo/test_node_names.py` finds a name that is built otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final

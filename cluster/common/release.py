@@ -1,7 +1,5 @@
 """Which release this is, and what to say about a running cluster of another one."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Final

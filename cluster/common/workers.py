@@ -1,7 +1,5 @@
 """The one way to start workers with `multiprocessing`."""
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 from multiprocessing import forkserver

@@ -1,7 +1,5 @@
 """What `LocalCluster.explore` takes and returns. `cluster.testing.explore` does the work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

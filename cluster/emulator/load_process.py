@@ -3,8 +3,6 @@
 Ten times a second it sends its figures to the supervisor, whose answer has the knobs (`cluster.emulator.supervisor.own_load`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -10,8 +10,6 @@
 nodes and groups are those of the spec. `attach` finds a running cluster by its name or data directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -14,8 +14,6 @@ Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to versi
 `kafka_dead_brokers` are not read, because such a file does not tell a choice from a default.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -7,8 +7,6 @@ The supervisor makes one for a cluster and keeps it open. The run directory has 
 `cluster.external.switch.entry` follows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

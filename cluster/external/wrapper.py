@@ -4,8 +4,6 @@ Towards the supervisor, a wrapper is a node like any other. This module has what
 the signals, the children, the disk, and the admin channel. A kind of node adds its network, and the loop that waits for it.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

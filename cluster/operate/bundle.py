@@ -5,8 +5,6 @@ out: `cluster.key` (CURVE), the ledger's signing key, write-ahead logs, snapshot
 logs, and the environment. A part that cannot be read is left out, because the cluster may be broken.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -5,8 +5,6 @@ A check returns a `Diagnosis`: fit, unusual (works, but a figure or a habit will
 where it can be tried.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import statistics

@@ -3,8 +3,6 @@
 The history of the map has the value too, but a busy cluster compacts that within a second.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ by its data directory. `CLUSTER.json` makes a directory one of ours; it is the l
 that an interrupted removal can be repeated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

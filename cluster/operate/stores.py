@@ -1,7 +1,5 @@
 """Checks what a cluster stores besides its Raft logs: snapshots, records, engines and the archive."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -12,8 +12,6 @@ between them. They look like one.
 Memory grows with the terms and truncations of a log and with the fsyncs of one segment, but not with the entries.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from array import array

@@ -1,7 +1,5 @@
 """Asks a running cluster about the logs in its data directory. Only the nodes know what is durable, committed and applied."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The table in which the `wal` commands and the dashboard show a log."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Clusters for somebody's own tests and scripts. The pytest fixture `raftdeck` (`dashboard/public/_plugin.py`) is a `Deck`."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -1,7 +1,5 @@
 """`raftdeck`: the table of commands. Each one is imported only when it is used."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The lessons and tracks that come with raftdeck, and how a name finds one."""
 
-from __future__ import annotations
-
 import ast
 import difflib
 import json

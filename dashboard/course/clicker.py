@@ -1,7 +1,5 @@
 """Presents a lesson that has no cluster: its text fills the terminal, and single keys go on."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The experiment with a load of records. It names the disks that the laboratory shows as busy."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

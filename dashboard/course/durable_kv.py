@@ -21,8 +21,6 @@ A record is: u8 operation (1 put, 2 delete) · u32 key length · key · value. A
 call are one append, so a crash keeps all or none of them.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """Experiments with the example nodes quorum_node.py and gossip_node.py. None of them uses real time."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

@@ -5,8 +5,6 @@ one log are in `log_experiments.py`, those about messages in `raft_experiments.p
 `knob_experiments.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 import inspect
 import json

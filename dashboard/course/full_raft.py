@@ -12,8 +12,6 @@ Read reference_raft.py first. This node adds the following, with the sections of
     pipelining (10.2)     a leader sends entries without waiting for replies or for its own sync
 """
 
-from __future__ import annotations
-
 import json
 import queue
 import random

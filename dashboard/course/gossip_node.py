@@ -7,8 +7,6 @@ more replies with the rest ("pull"). Nothing is acknowledged: a later round make
     raftdeck sim run --bin ./gossip_node.py -w broadcast --nodes 25 --seeds 3 -- --every 200 --peers 3
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import queue

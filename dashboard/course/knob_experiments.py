@@ -1,7 +1,5 @@
 """Experiments with the knobs of a running cluster. The dashboard's laboratory shows the figures that they print."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Where the experiments of a lesson run: a directory, the real `raftdeck`, and perhaps a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

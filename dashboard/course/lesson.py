@@ -9,8 +9,6 @@ The answer to a question is never in the file. The player reads it from the outp
 seen. docs/how-to/write-a-lesson.md explains every key.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import shlex

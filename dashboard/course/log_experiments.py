@@ -1,7 +1,5 @@
 """The experiments about one write-ahead log, on the disk of the lab: the BookKeeper workshop, measured."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -4,8 +4,6 @@ The skeleton is the reference node without the bodies of Raft's methods, so the 
 `copy` also writes the examples of other lessons.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

@@ -4,8 +4,6 @@ While the player waits for them, people may do anything to the cluster. It notic
 the next step needs (`restore.py`). If they change the cluster during an experiment, it repeats that step.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Generator, Iterator

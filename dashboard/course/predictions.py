@@ -1,7 +1,5 @@
 """Reads a prediction as people type it: "5 s", "4,5", "about 20k", "two", or words of a choice. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Remembers which lessons a person has finished, and at which slide they left the others."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import zlib

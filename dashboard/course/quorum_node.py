@@ -8,8 +8,6 @@ A read sends what it has found to all ("read repair"), but does not wait.
     raftdeck sim run --bin ./quorum_node.py --nodes 3 --nemesis partition -- -r 2 -w 2
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """The experiments about Raft's messages, and the lines that show messages and logs (see `experiments.py`)."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence

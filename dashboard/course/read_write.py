@@ -1,7 +1,5 @@
 """A workload for `-w`: the reads and writes of lin-kv, without its compare-and-set."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

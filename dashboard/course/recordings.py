@@ -1,7 +1,5 @@
 """Keeps the recordings of a presented lesson, whose clusters are removed."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from contextlib import closing, suppress

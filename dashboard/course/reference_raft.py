@@ -8,8 +8,6 @@ request goes through the log, also a read. Only the leader serves clients.
     raftdeck sim run --bin ./reference_raft.py
 """
 
-from __future__ import annotations
-
 import json
 import queue
 import random

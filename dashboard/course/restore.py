@@ -9,8 +9,6 @@ switches slow motion off. The statements in the texts check it. If a busy machin
 does not have, a second replay runs at the lesson's own pace.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import deque

@@ -4,8 +4,6 @@ A lesson runs a command as the real `raftdeck`, so that a class sees its real ou
 of earlier steps nor the other keys of a scenario's step, and it ends a fault after 10 s. Such steps are played here.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The words in double brackets are both the text and its test, so the two cannot d
 has a function that describes a frame in the same words. A statement holds if it equals that description.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final

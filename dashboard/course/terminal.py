@@ -1,7 +1,5 @@
 """The audience of one learner at a terminal. Without a terminal it only prints."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The experiment that shows where a write's time goes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

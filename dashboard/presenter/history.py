@@ -5,8 +5,6 @@ A decoded frame of eleven nodes takes about 50 kB, so ten minutes at 10 Hz would
 whole old frame, ask the source.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence

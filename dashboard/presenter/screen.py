@@ -10,8 +10,6 @@
 The tabs and the footer are Textual's widgets. All other rows are a function of (picture, view, size).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ row is the same on every terminal and in a test. Widths count cells, of which a 
 takes two. Shape and word come first: a reader without colours loses nothing.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 import unicodedata

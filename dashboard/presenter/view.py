@@ -1,7 +1,5 @@
 """The input of the presenter: the state at the shown moment, and what the person has selected."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, NamedTuple, cast, get_args

@@ -7,8 +7,6 @@
 pytest loads this module in every run, so it imports nothing of raftdeck before a test asks for the fixture.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import os

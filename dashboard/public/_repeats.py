@@ -5,8 +5,6 @@ All runs happen within the test's phase "call". So pytest reports one test, and 
 That needs some private names of pytest; tests/cluster/testing/explore/test_in_pytest.py notices if one changes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import inspect

@@ -1,7 +1,5 @@
 """The terminal application: ticks, signals, and the screens that show a controller."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -3,8 +3,6 @@
 It remembers its rows, and asks Textual to refresh only the lines whose rows changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rich.segment import Segment

@@ -1,7 +1,5 @@
 """The fault menu (key `x`): makes keys and descriptions from the table of actions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

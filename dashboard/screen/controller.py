@@ -4,8 +4,6 @@ It gets keys (`press`) and time (`collect`). `picture`, `view`, `beside` and `di
 `dashboard.screen.app` shows them. The caller gives the clock, the frames, and the runner of verbs.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace

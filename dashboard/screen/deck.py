@@ -1,7 +1,5 @@
 """What pages and their commands may use of the controller, which imports them all."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal, Protocol
 

@@ -1,7 +1,5 @@
 """The screen below all dialogs: header, tabs, page, caption, timeline and footer, with keys and mouse."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any, ClassVar, Final, Literal

@@ -1,7 +1,5 @@
 """What the controller asks the user. `dashboard.screen.modals` shows each as a modal screen."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

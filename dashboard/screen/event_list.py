@@ -1,7 +1,5 @@
 """The selected event in the event list. Selecting one does not change the shown moment."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from dataclasses import replace
 

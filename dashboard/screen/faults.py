@@ -1,7 +1,5 @@
 """Runs the verbs of the fault menu and the palette, and undoes them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

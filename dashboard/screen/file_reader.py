@@ -1,7 +1,5 @@
 """Reads the selected node's files in a thread, for the pages that show them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final

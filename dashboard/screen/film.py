@@ -8,8 +8,6 @@ Each picture is the main screen at the time of its frame. The film keeps what th
 frame.
 """
 
-from __future__ import annotations
-
 from rich.color import ColorSystem
 
 from cluster.emulator.status.frames import ClusterFrame

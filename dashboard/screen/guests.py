@@ -1,7 +1,5 @@
 """Which keys and verbs the dashboard does not offer for a kind of node, and why."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final

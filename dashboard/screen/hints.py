@@ -1,7 +1,5 @@
 """What the dashboard says about a key that does not do what the user may expect."""
 
-from __future__ import annotations
-
 import unicodedata
 from typing import Final
 

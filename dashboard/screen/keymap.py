@@ -1,7 +1,5 @@
 """All pages in the order of their tabs, and the keys that work on every page."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache, partial

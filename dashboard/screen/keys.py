@@ -3,8 +3,6 @@
 The bindings, the footer, the help, the palette and docs/reference/keys.md are made from these declarations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

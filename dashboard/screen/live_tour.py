@@ -4,8 +4,6 @@ The person can go to the next step (`n`), pause (`p`), or inject faults by hand,
 Waves of load run beside the tour and after it. Everything else is the headless demo (`cluster.testing.kinds.built_in.demo`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

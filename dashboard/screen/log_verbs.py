@@ -1,7 +1,5 @@
 """Seal, split and merge in the palette. They take the arguments of `raftdeck dlog`; the default is the load's log."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The look of an app: Textual's themes from our colours, and ASCII for all widgets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ The app gives each key to `take`, and waits for it. Textual alone would pass tex
 different queues, so that Backspace or Enter in a burst of keys would overtake or trail the letters around it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

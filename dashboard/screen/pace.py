@@ -1,7 +1,5 @@
 """The speed control. A live cluster has three speeds: full, slow motion, and held with single steps."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.faults import HOLD

@@ -1,7 +1,5 @@
 """Which verbs, commands, groups and times match the text in the command palette, and what Enter does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Shows `bench smr-vs-wal` while it runs on another thread."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from concurrent.futures import Future, ThreadPoolExecutor

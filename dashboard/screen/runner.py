@@ -6,8 +6,6 @@ A verb belongs to the supervisor that runs when it is submitted. If the cluster 
 waits in the queue, the verb is refused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable

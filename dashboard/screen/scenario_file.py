@@ -1,7 +1,5 @@
 """The palette's `export scenario`."""
 
-from __future__ import annotations
-
 import os
 import time
 

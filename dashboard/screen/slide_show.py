@@ -6,8 +6,6 @@ A slide keeps the statements of its text, and says so if the frame beside it con
 Each step is one numbered slide, which continues on further pages (3, 3b, 3c) as its results come.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import threading

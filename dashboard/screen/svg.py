@@ -7,8 +7,6 @@ An animation is a strip of screens that CSS moves past the window, and equal row
 so it also plays in an `<img>`. A viewer that does not animate, or was asked for less motion, shows the last screen.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """Starts and stops sweeps. The supervisor runs them, and the frames have their curves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Final

@@ -9,8 +9,6 @@ Textual has no setting for any of this. So while an application runs, three name
 version of Textual stops using them.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import errno

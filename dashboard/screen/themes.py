@@ -4,8 +4,6 @@ The second part of a compound name ("text selected") is laid over the first. `mo
 NO_COLOR and for terminals without colours. The colours of terms stay distinct with 16 colours.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

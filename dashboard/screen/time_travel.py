@@ -1,7 +1,5 @@
 """Moves the moment that the dashboard shows: pause, jump, seek, play and marks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

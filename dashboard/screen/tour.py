@@ -1,7 +1,5 @@
 """What the controller needs to know about a tour (`live_tour.py`) or a lesson (`slide_show.py`)."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from cluster.emulator.status.frames import ClusterFrame

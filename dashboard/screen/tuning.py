@@ -4,8 +4,6 @@ A knob shows its new value at once. Each knob has at most one request at the sup
 become few changes, and a slow change of members does not hold up the other knobs.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from concurrent.futures import Future

@@ -4,8 +4,6 @@ Frames list the standing faults, so every dashboard can undo them, whoever cause
 remembers its own verbs, because `u` may come before the frame that shows one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Writes one key from the dashboard, and follows it to its commit."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Follows the entries of a put through the logs of a running cluster, by asking its nodes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.client.core import group_of

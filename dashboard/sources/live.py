@@ -5,8 +5,6 @@ recording a little later. When the user goes back in time, older frames are read
 ten minutes. Without a recording there is no older past.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from bisect import bisect_right

@@ -3,8 +3,6 @@
 The reads are local. So they need no quorum, and add no entry and no message to what the dashboard shows.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Records of messages for the sources: the newest from the supervisor, older ones from a recording."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reads one node's log for the WAL page. The files give the bytes, and one status tells what is durable and committed."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import closing
 from pathlib import Path

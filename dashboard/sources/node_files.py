@@ -3,8 +3,6 @@
 It reads about twice a second in a thread, and only while a page shows them. It changes nothing.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

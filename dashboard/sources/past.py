@@ -1,7 +1,5 @@
 """Reads the recording of a running cluster, for the live dashboard."""
 
-from __future__ import annotations
-
 import threading
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

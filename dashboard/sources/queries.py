@@ -1,7 +1,5 @@
 """Runs the query of the dashboard's SQL page again and again, in a thread that ends with the process."""
 
-from __future__ import annotations
-
 import threading
 import time
 from pathlib import Path

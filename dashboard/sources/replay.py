@@ -1,7 +1,5 @@
 """Frames from a recording, with the same interface as a running cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from cluster.emulator.recording.reader import Recording

@@ -1,7 +1,5 @@
 """The frames of one segment that the WAL page lists. If the segment grows, only the new frames are read."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from itertools import chain, islice, takewhile

@@ -3,8 +3,6 @@
 The screen never waits: `latest` and `at` answer at once. Threads behind the source do the slow work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Literal, Protocol
 

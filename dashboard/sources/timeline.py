@@ -7,8 +7,6 @@ A source knows only the present run of its cluster, and only ten minutes of it. 
 picture of a slide, is kept as a `Still`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ checks nobody, so `_guard` checks every request. The token is the first part of 
 cookie: a browser would send a cookie to every other port of this machine too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -14,8 +14,6 @@ do does not come to step 2, so group 0 can stay quiescent.
 Facts that never change need no barrier: a removed log, a closed partition, the end of an epoch, a trimmed offset.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.dlog.loop import Future, Loop, Signal

@@ -5,8 +5,6 @@ The *node set* is the nodes that store an epoch's records. Each batch goes to N 
 have stored it. A new sequencer *seals* the old epoch: it makes enough nodes refuse the old sequencer's writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from itertools import combinations
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """Polls this node's copy of group 0 for the catalog. The copy may be stale: see `node.dlog.barrier`."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from node.dlog.catalog import CATALOG_KEY, Catalog

@@ -13,8 +13,6 @@ cumulative size and latest times. The *checkpoint* is the offset up to which Raf
 *released*, which means acknowledged. Below the checkpoint's `stable` offset, no transaction is open.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from typing import Final, NamedTuple

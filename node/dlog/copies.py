@@ -8,8 +8,6 @@ sequencer, the node that assigns offsets. A *span* is a range of offsets in one 
 and the gaps of such a range in the order of their offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import islice
 from typing import Final

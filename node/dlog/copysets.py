@@ -10,8 +10,6 @@ With regions, every rule chooses only among the copysets that are spread over th
 A *copyset* is the N nodes that store one batch. It is chosen from the *node set*, the nodes of the current epoch.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache

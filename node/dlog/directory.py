@@ -1,7 +1,5 @@
 """The files of the distributed log in a node process: `nI/dlog/`, and the note of its end."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

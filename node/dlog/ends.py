@@ -7,8 +7,6 @@ acknowledged, and below its `stable` offset no transaction is open either. The *
 offset that all nodes know through Raft.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

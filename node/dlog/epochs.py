@@ -7,8 +7,6 @@ The *sequencer* assigns the partition's offsets, and an *epoch* is the range tha
 next sequencer *closes* the epoch by recording its end. Records are *released* once they are acknowledged.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

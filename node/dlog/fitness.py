@@ -1,7 +1,5 @@
 """Ranks the nodes as leaders of one group of partitions, by what their probes have reached. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import permutations
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The consumer groups in a node's status, read from its own copy of group 0 (see `cluster.client.dlog.groups`)."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from itertools import groupby, islice

@@ -8,8 +8,6 @@ The *sequencer* assigns a partition's offsets while its node leads the partition
 flight* from then until enough storage nodes have confirmed it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

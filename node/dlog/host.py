@@ -1,7 +1,5 @@
 """What sequencers, recovery and repair need from their node. `node.dlog.service` provides it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Protocol
 

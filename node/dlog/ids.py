@@ -5,8 +5,6 @@
 Only that benchmark uses the sparse counter, because its file alone cannot reveal that it is an older copy.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable

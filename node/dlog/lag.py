@@ -1,7 +1,5 @@
 """Estimates how long a storage node needs for the records that were acknowledged without it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

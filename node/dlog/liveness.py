@@ -1,7 +1,5 @@
 """Tracks which nodes can store records. The evidence grows from `up` over `storing` to `probe`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.dlog.loop import Loop, only

@@ -5,8 +5,6 @@ bottom. This is not asyncio: it has no clock, socket or thread. So the turn of a
 drive it, and the same input always has the same result. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from functools import partial

@@ -3,8 +3,6 @@
 A message travels as two parts: msgpack `[request id, message]`, and its payload, which is not copied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Any, Final, Literal
 

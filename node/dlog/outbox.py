@@ -1,7 +1,5 @@
 """Packs the messages of one turn into one parcel for each peer."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.dlog.messages import Reply, Request, encode

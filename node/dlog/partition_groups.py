@@ -1,7 +1,5 @@
 """Maps partitions to their Raft groups. Several partitions share one group, and therefore one leader."""
 
-from __future__ import annotations
-
 from node.raft.types import GroupId, Role
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft

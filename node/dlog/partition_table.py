@@ -4,8 +4,6 @@ The *catalog* lists all logs and their partitions. Each partition stores its sta
 runs the partition's *sequencer*, which assigns offsets. Each term of a sequencer is an *epoch* of the partition.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, cast
 
 from node.dlog.catalog import Catalog

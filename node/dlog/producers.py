@@ -10,8 +10,6 @@ A batch's `Origin` names its producer, the producer's epoch, its sequence number
 a batch that commits or aborts a transaction. A producer is *fenced* once a later epoch or transaction replaces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

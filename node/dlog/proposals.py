@@ -1,7 +1,5 @@
 """What sequencers ask of Raft: to store a partition's state, to end a term, or to transfer a group."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.dlog.epochs import PartitionState, pack_state

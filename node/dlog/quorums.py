@@ -4,8 +4,6 @@ Each batch is sent to a *copyset* of N nodes, and is acknowledged once a *write 
 needs R of them. Copysets are drawn from the *node set*, the storage nodes of one epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from itertools import chain
 from typing import Annotated, Final

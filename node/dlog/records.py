@@ -8,8 +8,6 @@ change the order of their fields; only add fields that have a default.
 Heads from before version 3 of `CLUSTER.json` lack `codec`, and totals from before version 7 lack `behind_ms`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Final, Literal
 

@@ -14,8 +14,6 @@ writes. A *head* is the metadata of a batch; `head.released` is an offset below 
 W durable copies. The *tail* is the batches after the last checkpoint that stay in the epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from node.dlog import copies

@@ -1,7 +1,5 @@
 """Why a request to the distributed log has failed."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

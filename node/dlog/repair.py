@@ -10,8 +10,6 @@ progress in one partition. A *gap* is a range of offsets that none of the answer
 later.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final

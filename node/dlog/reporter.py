@@ -4,8 +4,6 @@ A partition's *sequencer* assigns its offsets, and runs on the leader of the par
 the nodes that store the records of one *epoch*, which is one term of a sequencer.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

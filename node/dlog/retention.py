@@ -9,8 +9,6 @@ A *marker* is the batch that commits or aborts a transaction. The *last stable o
 offset of the oldest open transaction, or the end of the acknowledged (`released`) records if none is open.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from node.dlog import copies

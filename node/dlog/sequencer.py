@@ -16,8 +16,6 @@ metadata of a batch, and a *marker* is a batch that ends a transaction. The *gra
 recent probe.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 from operator import attrgetter

@@ -4,8 +4,6 @@ A partition's *sequencer* assigns its offsets, and an *epoch* is one term of a s
 are acknowledged, and below the *last stable offset* no transaction is open either. A *marker* ends a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -15,8 +15,6 @@ nearly nothing: the groups of the partitions and the second `wal.Log` begin with
     StatusReporter    builds the status
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """What a node reports about the distributed log, as a part of its status."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import chain, repeat
 from typing import Final, Literal, NamedTuple

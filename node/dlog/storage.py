@@ -13,8 +13,6 @@ here; it is *dead* once it is deleted or replaced, and *live* until then. "Syncs
 not sync each write.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence

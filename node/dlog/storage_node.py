@@ -3,8 +3,6 @@
 The *cleaner* compacts logs by key and frees deleted batches. The *repair* fetches the copies that this node lacks.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

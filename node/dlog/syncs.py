@@ -14,8 +14,6 @@ The *sequencer* assigns a partition's offsets, and *releases* a batch when W sto
 term in that role is an *epoch*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

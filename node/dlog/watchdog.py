@@ -20,8 +20,6 @@ A *sequencer* assigns a partition's offsets on the leader of its Raft group, and
 its `storing` lists the nodes that succeeded. An *obstacle* is a group together with the point at which it waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

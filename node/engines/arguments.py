@@ -1,7 +1,5 @@
 """Checks the arguments of an engine before it changes anything, so that a wrong batch has no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from node.engines.protocol import Change

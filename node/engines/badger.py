@@ -16,8 +16,6 @@ Badger writes through mapped sparse files, so on a full disk it gets no error, b
 while the disk is almost full, and wait in the backlog of `overflow`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -4,8 +4,6 @@ A key of LMDB has at most 511 bytes. A long key is stored as its first bytes and
 key comes before the value. A scan sorts the long keys that have the same first bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from hashlib import sha256

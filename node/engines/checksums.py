@@ -15,8 +15,6 @@ Layout: `CHECKSUM` has two little-endian u64. A record's CRC-32C covers its key 
 the key.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterable, Iterator
 from itertools import zip_longest

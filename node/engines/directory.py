@@ -22,8 +22,6 @@ An *engine* is the key-value store that holds the state machine of one Raft grou
 it keeps a signed history, and verifies all of it when it opens.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

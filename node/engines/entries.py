@@ -12,8 +12,6 @@ off size field
 -32 32   hash         the leaf hash of RFC 6962, so one hash serves the chain and the tree
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from struct import Struct

@@ -4,8 +4,6 @@ It is kept in the user's cache under a hash of its source, so each version is bu
 cluster builds it, before any timeout begins. The processes of a cluster only look it up.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

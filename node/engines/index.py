@@ -4,8 +4,6 @@ A new key is only appended to its bucket. A scan, a removal or a split sorts tha
 1 ms. With one list for all keys, the first scan of a million new keys stopped the node for 4 s.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from typing import Final

@@ -15,8 +15,6 @@ size, packed into one integer. A *block* is `BLOCK_LEAVES` consecutive entries. 
 wait in memory while the disk is full.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice

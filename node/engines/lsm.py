@@ -6,8 +6,6 @@ the idea of WiscKey (FAST 2016) and of Badger. Nothing is compressed, because no
 rocksdict raises a plain `Exception` for every error of RocksDB.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The engine `memory`: a dictionary. It holds values of any type, so nothing is encoded."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain

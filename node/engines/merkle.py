@@ -1,7 +1,5 @@
 """The Merkle tree of RFC 6962 §2.1, with the checks of its proofs from RFC 9162 §2.1.3 and §2.1.4."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from hashlib import sha256
 from typing import Final

@@ -7,8 +7,6 @@ order when there is space again. A node that ends before that applies them again
 The batches that wait are the *backlog*. An engine *is behind* while its files lack any of them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

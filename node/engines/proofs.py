@@ -6,8 +6,6 @@ later demand the proof that the ledger continues it.
 A *head* is the number of entries in the ledger and the root of their Merkle tree.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """What every engine can do."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
 from typing import ClassVar, Final, Generic, TypeVar

@@ -5,8 +5,6 @@ The old files go only after the snapshot has been read without an error. A ledge
 other engine takes over, so it is kept under a new name.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from itertools import count

@@ -3,8 +3,6 @@
 A child process does the reading, because damaged files can crash an engine's library.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Charges an emulated disk for what the engines write. Their libraries call the kernel themselves, and never sync."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.engines.directory import ENGINE_DIRECTORY, EngineDirectory

@@ -5,8 +5,6 @@ Each line of the file is a `Sighting` as JSON. All incarnations of all nodes app
 A crash point is a disk operation at which a test can kill the node, such as a rename in the log's directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

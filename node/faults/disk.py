@@ -12,8 +12,6 @@ both check the map with `decode_fault`, which refuses anything unknown.
 Everything here runs on the main thread. The faults themselves take effect on the threads of the log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import reprlib

@@ -14,8 +14,6 @@ A hit is one occasion on which a fault took effect. A cut drops the messages of 
 until a person delivers them. A paced message crosses its link in pieces (`node.transport.paced`).
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`Hardware`: the disk, the NIC and the region of every node. `node.hardware.notation` makes it from settings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -12,8 +12,6 @@ Semicolons separate *clauses*. The *selector* before a clause's "=" names the no
 applies; a clause without one applies to all nodes.
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Callable, Iterable, Iterator, Mapping

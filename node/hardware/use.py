@@ -1,7 +1,5 @@
 """What a node reports about its emulated machine."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from wal.common.devices import DeviceUse

@@ -14,8 +14,6 @@ value of `_share` at which it is complete. `_device.free_ns` is the time up to w
 for.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, deque
 from collections.abc import Callable, Hashable

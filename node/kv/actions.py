@@ -1,7 +1,5 @@
 """What an entry does, in words: in full for the WAL tools, and briefly for pictures of the log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

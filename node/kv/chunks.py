@@ -11,8 +11,6 @@ Up to format 3, a snapshot had only sessions and keys: see `_old_rows`. It had t
     key       u32 key length · u32 value length · u64 create_revision · u64 mod_revision · u64 version · key · value
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Generator, Iterator
 from itertools import chain, islice

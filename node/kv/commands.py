@@ -30,8 +30,6 @@ a request of version 1 always has the flags 0. These entries are still read.
 function that takes `body` and `count` gets a batch of the Raft log: `count` u32 lengths, and then the entries.
 """
 
-from __future__ import annotations
-
 import reprlib
 import struct
 from collections.abc import Iterator, Sequence

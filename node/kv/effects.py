@@ -1,7 +1,5 @@
 """Which applied entries have changed nothing, and why. A log has the request, and only the state machine knows its outcome."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from enum import StrEnum

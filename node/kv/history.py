@@ -8,8 +8,6 @@ so it also keeps compacted pages by its own clock. These *lingering* pages serve
 A *page* holds the events of one batch of the log. Its `revision` is that of its last event.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator

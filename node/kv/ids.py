@@ -33,8 +33,6 @@ Heartbeats between nodes and replies to pre-votes need no number, because no rea
 Revisions and offsets do repeat after a restore.
 """
 
-from __future__ import annotations
-
 import struct
 from hashlib import blake2b
 from typing import Final

@@ -6,8 +6,6 @@ Fields mean what they mean in etcd's rpc.proto. So `key` and `end` name the keys
 The tags and the order of the fields are in logs and snapshots: never change them, only add.
 """
 
-from __future__ import annotations
-
 import operator
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ a *run* is stored as two numbers, however long it is. So it takes O(1) to create
 read it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from typing import overload

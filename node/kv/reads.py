@@ -1,7 +1,5 @@
 """Answers the queries of etcd's model, and cuts every range into pages. No query changes the state."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.engines.ledger import LedgerEngine

@@ -11,8 +11,6 @@
 Numbers in keys have 8 bytes, big-endian. An engine on disk holds the records as msgpack.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from operator import itemgetter

@@ -4,8 +4,6 @@ The state machine applies stored entries by this definition, so changing it woul
 kind of key the prefix `PREFIX`. The other patterns are narrow, because users may have keys such as `/archive/2024`.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 from typing import Final

@@ -34,8 +34,6 @@ outcome is unknown.
 A session stores each outcome either in a run or on its own, in `_singles`. That name is unrelated to single writes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator

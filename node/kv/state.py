@@ -12,8 +12,6 @@ then the user's key. In `pending` and in rows, None means deleted. The history k
 *page*, for watches and for reads of past revisions.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Generator, Iterator, Sequence
 from itertools import chain, islice, repeat

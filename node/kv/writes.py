@@ -5,8 +5,6 @@ and KiB that a request reads, and a request that needs too much is refused. A *r
 its item, which is None if the key is deleted or hidden. *Reserved* keys are raftdeck's own.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

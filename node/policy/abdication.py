@@ -11,8 +11,6 @@ quorum, they elect a leader. Otherwise their pre-votes fail, and it goes on in t
 as lost messages. TigerBeetle's primary abdicates in the same way.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.policy.state import STUCK_CHECKS, PolicyState

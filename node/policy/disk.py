@@ -8,8 +8,6 @@ One disk is always the last to leave a shared stall, and nodes do not notice at 
 full. So the others must have been better for a whole election timeout.
 """
 
-from __future__ import annotations
-
 from node.policy import successor
 from node.policy.state import PolicyState
 from node.raft.all_roles import heard_voters

@@ -1,7 +1,5 @@
 """When a leader hands over to another node (thesis §3.10): on request, or for one of the reasons in `RULES`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
 

@@ -5,8 +5,6 @@ estimates it for one of these two stages. `OwnLags` collects the excessive lags 
 groups.
 """
 
-from __future__ import annotations
-
 from node.policy.readiness import LagCause, lag_limit_ns
 from node.policy.state import PolicyState
 from node.raft.progress import Progress, ProgressState

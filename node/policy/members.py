@@ -1,7 +1,5 @@
 """When the next step of a membership change is wise. Any step is safe, but there is no way back from a joint one."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from node.policy.state import PolicyState

@@ -4,8 +4,6 @@ The *core* is the Raft protocol itself. The *policy* adds the optional decisions
 leadership over. A *quiescent* group is idle, and has stopped its heartbeats.
 """
 
-from __future__ import annotations
-
 from node.policy import abdication, disk, handover, lag, members, preference
 from node.policy.state import PolicyConfig, PolicyState
 from node.raft.cause import Reason

@@ -4,8 +4,6 @@ A group is *quiescent* when it is idle and has stopped its heartbeats; otherwise
 is the growing delay between attempts to hand the leadership to a preferred node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -20,8 +20,6 @@ A rate under light load shows only the latency, so it predicts far too long a ti
 exceeds the limit only for a node that has just returned, or that has lacked a committed entry for that long.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """What a policy remembers: about each peer, about one term as the leader, and across terms. Times are in ns."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

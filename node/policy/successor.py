@@ -4,8 +4,6 @@ The functions `of_…` each test one reason. They return None if it does not app
 node can take over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -9,8 +9,6 @@ A verb is a command of the admin channel. Its method gets the arguments of the r
 clock, and returns the payload of the reply. A turn is one pass of the main loop over the Raft groups.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Checks that Python runs with assertions. raftdeck needs them to protect its data."""
 
-from __future__ import annotations
-
 NO_ASSERTIONS = (
     ""
     if __debug__

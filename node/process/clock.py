@@ -1,7 +1,5 @@
 """The clock of Raft in a node process. Everything else uses the machine's monotonic clock. Main thread."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@
   restarts from its disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Hands all leaderships of a node over before it stops, so that no client waits for an election."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

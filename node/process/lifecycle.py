@@ -1,7 +1,5 @@
 """What a node does before and after its main loop, and when an error ends that loop."""
 
-from __future__ import annotations
-
 import contextlib
 
 from node.config import SLOW_PACE, NodeConfig

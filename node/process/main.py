@@ -5,8 +5,6 @@ Whatever ends the process becomes one line on stderr and one exit code (docs/ref
 A node refuses to run without assertions (`python -O`).
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import errno

@@ -4,8 +4,6 @@ By default, glibc returns large blocks to the kernel soon. The next batch then p
 4 KiB. With values of 1 MiB, that was a third of a node's processor time (docs/reference/performance.md).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.limits import MIB, PEER_FRAME_BYTES_MAX

@@ -7,8 +7,6 @@ A port is the loop's interface to one party. A monitor is a ZeroMQ socket that r
 `ready` holds the names of the sockets that the waiter found readable. Notes are the records of the message trace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ A hold stops the timers, and not the clock. So a read lease, a voter's promise a
 true time, and reads stay correct however long the hold lasts and whichever messages are delivered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

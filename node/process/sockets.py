@@ -1,7 +1,5 @@
 """The listening sockets of a node process, and the wait for them. Main thread."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What `node.process.main` has prepared when it starts a node."""
 
-from __future__ import annotations
-
 import msgspec
 
 from node.faults.disk import DiskFaults

@@ -1,7 +1,5 @@
 """Why the main loop of a node ends: a stop was requested, the supervisor is gone, or the node must restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from node.system.waiting import Wake

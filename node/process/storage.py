@@ -1,7 +1,5 @@
 """Everything that a node process keeps on its disk: how it opens, checks and closes. Main thread."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 

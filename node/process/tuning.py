@@ -4,8 +4,6 @@ The tempo is the speed at which a cluster runs: a slow tempo delays every messag
 person can follow. The cores are the Raft state machines of the groups. The policy says when the log syncs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """A node's periodic checks: it replaces deleted snapshots, and logs stalls and failed snapshots."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from itertools import cycle, filterfalse
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds the parts of a node process, and connects them."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

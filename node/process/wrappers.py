@@ -1,7 +1,5 @@
 """The wrappers that faults and single-stepping put around the turns of the groups, while they are on. Main thread."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ A group is *quiescent* while it is so idle that it stops its timers and heartbea
 *heard* has sent us a message.
 """
 
-from __future__ import annotations
-
 from node.raft.cause import Cause, Reason
 from node.raft.messages import (
     Append,

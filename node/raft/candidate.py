@@ -9,8 +9,6 @@ A vote waits for the voter's disk, which may take many election timeouts. So a n
 own vote is durable, and the votes of a term count until the next one begins, also while we ask for pre-votes.
 """
 
-from __future__ import annotations
-
 from node.raft import leader
 from node.raft.all_roles import change_role, enter_term, head, lose_leader, remark
 from node.raft.cause import Reason

@@ -1,7 +1,5 @@
 """Why a group lost its leader. The core keeps this as a value; `cluster.emulator.status.elections` puts it into words."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

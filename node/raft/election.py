@@ -1,7 +1,5 @@
 """Rules of elections: timeouts, and which candidate may get a vote."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

@@ -10,8 +10,6 @@
 it is so idle that it stops its timers and heartbeats.
 """
 
-from __future__ import annotations
-
 from node.raft import candidate
 from node.raft.all_roles import (
     commit_up_to,

@@ -1,7 +1,5 @@
 """The consistency check of an Append, which keeps the Log Matching Property (Raft §5.3)."""
 
-from __future__ import annotations
-
 import msgspec
 
 from node.raft.log_view import LogView

@@ -6,8 +6,6 @@ indexes, metadata, and the bytes up to each batch end) make every look-up a bise
 A *batch end* is the index of a batch's last entry. A *run* is a stretch of consecutive entries with the same term.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ leader had not stored it, the one before is in force again. So a node keeps the 
 and all after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from node.raft.log_view import LogView

@@ -1,7 +1,5 @@
 """The messages of Raft. `node.wire.messages` has the other messages between nodes, and the numbers of all in frames."""
 
-from __future__ import annotations
-
 import msgspec
 
 from node.raft.types import NO_INDEX, Batch, BatchMeta, GroupId, Index, NodeId, Term

@@ -21,8 +21,6 @@ of elections. It only replaces "I heard my leader" by "I heard my leader's node"
 * A quiescent leader stays leader as long as it hears a quorum of nodes.
 """
 
-from __future__ import annotations
-
 from node.raft.messages import HeartbeatReply
 from node.raft.reads import PendingReads
 from node.raft.types import NodeId

@@ -3,8 +3,6 @@
 While the membership changes, each of them needs a majority of the old and of the new voters (Raft §6).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from itertools import repeat

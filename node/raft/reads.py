@@ -30,8 +30,6 @@ A membership change ends a lease, and a leader that has offered its leadership h
 restarted node does not know what it promised, so it does not vote during its first timeout.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgspec

@@ -1,7 +1,5 @@
 """`Ready`: the work that the core gives to its caller, and the order in which to do it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from node.raft.log_view import LogView

@@ -12,8 +12,6 @@ and fails an assertion: for example, a leader that hears another leader of its o
 docs/explanation/raft.md shows this table, and a test keeps the two equal.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, NamedTuple
 

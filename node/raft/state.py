@@ -6,8 +6,6 @@ nextIndex[], matchIndex[]       `leadership.progress`
 lastApplied                     kept by the caller, which applies what a `Ready` reports as committed
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from node.raft.cause import started

@@ -1,7 +1,5 @@
 """What the core says about its own decisions, for people. No decision depends on a remark."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

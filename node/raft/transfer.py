@@ -15,8 +15,6 @@ Nothing here is needed for safety: the target wins only with the votes of a quor
 `node.policy.handover` decides when to do this, and with which target.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

@@ -4,8 +4,6 @@ All times are integers: nanoseconds of one monotonic clock of the caller. The co
 adds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum

@@ -9,8 +9,6 @@ Because of the last two, a node that was cut off cannot depose a working leader 
 A node is *sticky* while it refuses to help replace a leader that may be alive (`is_sticky`).
 """
 
-from __future__ import annotations
-
 from node.raft.all_roles import change_role, explained, head, heard_of, remark
 from node.raft.cause import Reason
 from node.raft.election import is_up_to_date, may_grant_vote, place_after

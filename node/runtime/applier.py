@@ -4,8 +4,6 @@ Both may take long, so both advance in steps of a few milliseconds. Between two 
 the batch or snapshot, and nobody may read it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 
 import msgspec

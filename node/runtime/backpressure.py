@@ -14,8 +14,6 @@ at a time, so that the pauses stay short and the clients take turns.
 Held writes are in no log yet, as if they had arrived later, so safety does not depend on any of this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ cost more to replay than their bytes suggest, so batches and entries are counted
 budget, a *round* snapshots each group whose log costs more to replay than its state costs to write.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple

@@ -19,8 +19,6 @@ So after a failed wait the leader forgets its evidence and pauses, twice as long
 of a loop that has proved itself, because a busy machine makes writers late.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

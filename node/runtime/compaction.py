@@ -45,8 +45,6 @@ Terms: a group's *tail* is all the log that it has not released. The *head* is t
 group *pins* the segments from its oldest batch up to the head, because they cannot be reused.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections import defaultdict, deque

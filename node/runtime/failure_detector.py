@@ -17,8 +17,6 @@ The detector also measures the lag of the main loop: how late a turn came, or ho
 timeouts of all groups, and a lag beyond half of a timeout is counted as a stall.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final

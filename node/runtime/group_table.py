@@ -6,8 +6,6 @@ group 0 proves that the members had not changed when the need arose. Otherwise t
 in that way does not campaign.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from node.limits import BATCH_ENTRIES_MAX

@@ -5,8 +5,6 @@ what has passed on its own monotonic clock since. Replicated time may therefore 
 election, but it never jumps ahead, and no lease ends early.
 """
 
-from __future__ import annotations
-
 from node.ports import StateMachine
 from node.raft.types import Term
 from wal.common.quantities import MS

@@ -7,8 +7,6 @@ other, but from the first revision that was not compared yet. So it never falls 
 A node does not learn that a client has gone. The read of such a client ends with its time, and the answer is dropped.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from itertools import islice

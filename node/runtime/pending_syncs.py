@@ -5,8 +5,6 @@ wrote nothing in that turn. Otherwise this could happen: an Append brings an ent
 to the repetition, which needs no write, overtakes the fsync of that entry.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Turns entries into batches, and appends them to the log of a group that this node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.kv.commands import Operation, encode, encode_close_session, encode_open_session

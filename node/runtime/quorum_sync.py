@@ -4,8 +4,6 @@ A snapshot replaces the durable log before it. If the other nodes then lost some
 would write other ones in their place. The node could never follow them again, because it cannot undo a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Counts and times the reads of users' keys that a node answers. Main thread."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.kv.model import ReadPage, unpack_read

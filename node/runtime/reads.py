@@ -4,8 +4,6 @@ A read waits twice. First the core confirms an index at which it may be served (
 skips this. Then the read waits until the machine has applied that index.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Sequence

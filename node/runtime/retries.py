@@ -6,8 +6,6 @@ limits the batches (`node.runtime.backlog`), and while commits are slow: retries
 slow disk stores it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

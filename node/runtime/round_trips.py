@@ -3,8 +3,6 @@
 A heartbeat, or a beat that asks for an answer, starts the measurement, and the next answer from that peer ends it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

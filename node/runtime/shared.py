@@ -1,7 +1,5 @@
 """What all groups of a node have in common, and how a group addresses its replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

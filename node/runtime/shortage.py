@@ -9,8 +9,6 @@ Three things take space without being data that a client has stored:
   only an entry of the leader can shorten it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing
 from typing import Final, NamedTuple

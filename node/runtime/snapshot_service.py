@@ -1,7 +1,5 @@
 """Connects the snapshots of a node to its groups and its peers: those that it writes, lends and fetches."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ longer than an election timeout, although each sync is shorter. Each failed elec
 the groups add this estimate to their timeouts (`node.raft.election.timeouts_behind_queue`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

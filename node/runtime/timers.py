@@ -16,8 +16,6 @@ never outlasts a promise, whichever timers each node has, and whenever it learns
 restarted node is assembled with the first timers, and only then gets the present ones.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple

@@ -5,8 +5,6 @@ commit. `answer` sends its outcome when that batch is applied. Each stage handle
 lone write is a list of one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A node answers no request until it has read its files. If that takes long, it keeps its report in `progress_path`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final

@@ -16,8 +16,6 @@ A catch-up is *open* while it is under way. A node has *thawed* when its process
 reads old messages first, so for `ABSENT_NS` a catch-up that seemed complete may be opened again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """What a host adds to a node's status while it watches the files of a real server or of a user's program."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

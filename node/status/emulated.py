@@ -1,7 +1,5 @@
 """Adds the counters of an emulated disk to the status of a node or a host."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from node.hardware.use import HardwareUse

@@ -1,7 +1,5 @@
 """The newest entries of a log in a few words each, such as "x←3", for pictures of the log. Main thread."""
 
-from __future__ import annotations
-
 import struct
 from itertools import accumulate, pairwise
 from typing import Final

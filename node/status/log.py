@@ -1,7 +1,5 @@
 """The part of a node's status that describes its log."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 from node.faults.disk import DiskState

@@ -6,8 +6,6 @@ are what `status` on the admin channel answers: plain maps of field name to valu
 on the wire, frozen dataclasses on both sides of it. A test holds the two to each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal

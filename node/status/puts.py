@@ -1,7 +1,5 @@
 """Finds the entries of one put in a node's log. A client learns only its revision, and not its index. Main thread."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, Self

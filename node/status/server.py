@@ -1,7 +1,5 @@
 """What the host of a real server adds to a node's status."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

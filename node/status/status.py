@@ -1,7 +1,5 @@
 """What a node says of itself: gathers a `NodeSnapshot` from the parts that count. Main thread."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

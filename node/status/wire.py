@@ -15,8 +15,6 @@ stays quiescent costs one comparison. A request that names no earlier answer get
 The supervisor decodes the answers with `cluster.emulator.supervisor.observe.status_view`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, fields
 from operator import attrgetter

@@ -5,8 +5,6 @@ completely, because a node must write (deletes, a snapshot, a release record) be
 `wal.filesystem.Space` defines the reserve that is left for this.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from node.limits import QUEUED_BYTES_MAX

@@ -7,8 +7,6 @@ An evicted batch is read back from its segment, and the log verifies both of its
 A batch that keeps an old segment from being reused can be copied to the head of the log (`append_again`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field

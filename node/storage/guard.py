@@ -15,8 +15,6 @@ The guard also checks that the log's file still exists (`wal.guard`). If the not
 writes it again, because a running node knows the true position.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

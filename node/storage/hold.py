@@ -4,8 +4,6 @@ The hold is a shared `flock` on the cluster's data directory. So it needs no fre
 that starts meanwhile, and ends with the process of the backup, however that ends.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import time

@@ -5,8 +5,6 @@ piece follows the disk: it takes little longer than the shortest sync. Only the 
 include waits for the log or for the processor.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from math import inf
 from typing import Final

@@ -4,8 +4,6 @@ After a silence, the pieces may be lost or only slow. Requesting them again woul
 copies. So a probe asks for the next few bytes. If its answer comes first, the pieces were lost.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

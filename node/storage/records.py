@@ -1,7 +1,5 @@
 """Converts between the records of `wal` and the values of the Raft core."""
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

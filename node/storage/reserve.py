@@ -9,8 +9,6 @@ that fails, is dropped or is interrupted by a kill becomes the reserve again, on
 did not need, and a reserve that cannot be completed keeps what it has.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Final
 

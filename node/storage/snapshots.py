@@ -26,8 +26,6 @@ Format 4 is current. Formats 1 to 3 have no history and no leases, formats 1 and
 has the whole session table in the chunk of the head (`node.kv.chunks`).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import queue

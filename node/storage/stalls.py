@@ -1,7 +1,5 @@
 """`StallMeter`: measures how long a node's log has waited for its disk without progress. Main thread."""
 
-from __future__ import annotations
-
 from node.ports import WorkingDisk
 from node.storage.syncs import ForcedSyncs
 from wal import Log

@@ -15,8 +15,6 @@ whatever relies on it comes later in the same log.
 `node.dlog.syncs` does the same for records.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress

@@ -24,8 +24,6 @@ A node fetches one snapshot at a time. It *declines* the other offers, also duri
 The leader repeats a declined offer, and postpones neither its snapshots nor the release of its log for it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import deque
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """How long TCP still waits after a fault. It doubles its pause with each lost retransmission, up to two minutes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Iterator

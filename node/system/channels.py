@@ -1,7 +1,5 @@
 """The channels of a node and the paths of their sockets. A client needs these, but not the settings in `node.config`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, Literal, get_args
 

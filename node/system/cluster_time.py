@@ -4,8 +4,6 @@ These stamps give intervals and order, so they must not step when somebody sets 
 writes its origin into the run directory, and every process that makes or compares stamps follows it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -4,8 +4,6 @@ Linux answers through netlink (`man 7 sock_diag`), and leaves out the thousands 
 machine. Elsewhere psutil asks each process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

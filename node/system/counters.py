@@ -4,8 +4,6 @@
 The others are for benches that `features` refuses elsewhere.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

@@ -1,7 +1,5 @@
 """How many descriptors the processes need. Without a free one, libzmq aborts the process."""
 
-from __future__ import annotations
-
 import resource
 import sys
 from typing import Final

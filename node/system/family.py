@@ -4,8 +4,6 @@ They inherit its session. A wrapper such as `setsid` leaves it, so `Family` also
 has left the session and lost its parent before the first scan is found only if the root adopts orphans.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

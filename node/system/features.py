@@ -1,7 +1,5 @@
 """What raftdeck can do only with calls of Linux. `doctor` lists what this system lacks."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Callable

@@ -5,8 +5,6 @@ act on a plain fork. So a forked child gets /dev/null in place of each withheld 
 so the child can still close it. A fork by C code that bypasses Python's fork hooks keeps its copies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -6,8 +6,6 @@ Each command gets a process group of its own, which is guarded before the comman
 To *guard* a process group means to arrange that it is killed when this process ends (`node.system.orphans`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

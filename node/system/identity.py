@@ -1,7 +1,5 @@
 """Tells a file from its copies, whatever happens to its mode, owner and content."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

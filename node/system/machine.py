@@ -1,7 +1,5 @@
 """Facts about the machine, and about this process's share of it."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

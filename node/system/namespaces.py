@@ -1,7 +1,5 @@
 """Makes user and network namespaces of Linux, without root."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,8 +5,6 @@ be killed itself nor hit a later process with the same number. Other systems get
 session that reads pids from a pipe, and kills them at the end of file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

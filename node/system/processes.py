@@ -1,7 +1,5 @@
 """Signals, awaits, limits and names processes. `node.system.orphans` ends them with their parents."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -6,8 +6,6 @@ not even the SYN, then the socket's `connect` has failed. The caller notices not
 If `connect` itself returns the error, as a blocking one does, the kernel erases the destination port. It is then `UNKNOWN_PORT`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

@@ -1,7 +1,5 @@
 """Reads the settings with which Linux restricts this process."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import dataclass
 from pathlib import Path

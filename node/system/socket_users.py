@@ -4,8 +4,6 @@ Linux finds the caller's socket by its addresses (`man 7 sock_diag`). Other syst
 user's own processes, so there the callers of all other users are unknown.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

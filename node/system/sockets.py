@@ -1,7 +1,5 @@
 """What differs between the sockets of Linux and those of macOS and the BSDs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

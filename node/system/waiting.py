@@ -3,8 +3,6 @@
 A loop that waits for the same descriptors again and again uses `read_poller` or `selectors` instead.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import selectors

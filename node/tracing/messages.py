@@ -10,8 +10,6 @@ A *note* is one record of the trace. A *gap* is a note that counts missing notes
 about an action of its own, or about the reason for a reply. A *guest* is a user's program that runs as a node.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from itertools import islice

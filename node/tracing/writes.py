@@ -10,8 +10,6 @@ and the simulator never use it. Times are those of the machine's monotonic clock
 A trace is *open* until its entry has passed the last stage. A *hop* is the part of a trace that concerns one peer.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from itertools import filterfalse

@@ -23,8 +23,6 @@ Node side: `AdminChannel` around a ROUTER that `node.process.sockets` bound and 
 its request id. The control socket of the supervisor speaks the same two layouts.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final

@@ -14,8 +14,6 @@ only 1,024, the thread has to be quick: a flood as fast as two processes can mak
 ahead, while the main thread was computing, and 768 are left for that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Sequence

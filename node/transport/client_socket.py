@@ -1,7 +1,5 @@
 """Carries messages between the client channel and its ROUTER: directly, or through the emulated NIC. Main thread only."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -9,8 +9,6 @@ copies it. A *cut* drops the frames of a link. The *latency* is a delay of all f
 viewers.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import count

@@ -10,8 +10,6 @@ all of its messages in the node's memory until it resumes or ends. So the node d
 Main thread only.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

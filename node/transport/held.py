@@ -1,7 +1,5 @@
 """Messages that wait until a person delivers or drops them. Nothing here knows their protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -12,8 +12,6 @@ long: frames of a lower incarnation are dropped only while the higher one is sti
 and repeated frames. Dropping them only keeps a dead process from looking alive.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from enum import Enum

@@ -13,8 +13,6 @@ bulk messages of one type and group, to or from one peer. A frame is *late* once
 `QUEUE_NS`, and its flow then counts as *slow*, or *crossing*. The *stamp* is the header that the sending end adds.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The sender keeps a message for its own NIC and for the distance, and the receive
 node does both. Only durations travel between processes, so their clocks may differ.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable
 from dataclasses import replace

@@ -14,8 +14,6 @@ confirms each piece with a *receipt*, and the *window* limits the unconfirmed by
 type and group. A link is *narrow* if it has little bandwidth. A piece is *late* if its frame has had to queue.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -22,8 +22,6 @@ Bulk frames are those that may be large, such as Appends. A *receipt* confirms a
 their receipt arrives. A link *moves* while receipts arrive. The *loop lag* is how late a node's main loop runs.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable

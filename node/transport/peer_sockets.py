@@ -7,8 +7,6 @@ connection means that the peer is lost: over ipc the kernel closes a dead proces
 A frame is one ZeroMQ message. A connection's *monitor* is a socket on which ZeroMQ reports that it broke or was made.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field

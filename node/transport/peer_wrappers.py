@@ -3,8 +3,6 @@
 A wrapper holds no message itself. Messages wait in `FaultyLinks` and in the NIC, which outlive it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from node.raft.messages import Message

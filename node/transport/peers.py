@@ -18,8 +18,6 @@ A *bulk* message may be large, and has a frame of its own. A *piece* is a part o
 confirms a piece. A *stamped* frame has passed the sender's emulated NIC, and carries a header for the receiver's.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Sequence
 from itertools import count

@@ -10,8 +10,6 @@ In the second case each run directory has `addresses.json` (mode 0600), with the
 still name a channel by its socket in the run directory. `dial` looks up where that really is.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv4Address
 from pathlib import Path

@@ -11,8 +11,6 @@ socket, even a send, makes it unreadable again, although the message still waits
 reports each socket that it has used (`touched`), and `wait` asks these sockets directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

@@ -5,8 +5,6 @@ memory (`wal.compression`). They become plain where they are checked (`codec.dec
 where they are applied, for nothing in between looks into them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from node.limits import BATCH_BODY_BYTES_MAX

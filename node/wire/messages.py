@@ -18,8 +18,6 @@ replayed Relay arrives only once, as over TCP.
 On a paced link, a piece whose frame has the size 0 only asks for a receipt (`node.transport.paced`).
 """
 
-from __future__ import annotations
-
 from node.raft.messages import (
     Append,
     AppendReply,

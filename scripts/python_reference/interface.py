@@ -1,7 +1,5 @@
 """The exports of `raftdeck` as griffe reads them from the source, and the types that they mention."""
 
-from __future__ import annotations
-
 import builtins
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Turns the exports into Markdown: one page for each task, and one section for each name."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import textwrap

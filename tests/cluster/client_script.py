@@ -1,7 +1,5 @@
 """Drives a client core by hand: nodes, clock and network are the test itself."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a `Load` needs of a client, without a cluster: answers come at once, or when a test gives them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

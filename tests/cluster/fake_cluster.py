@@ -1,7 +1,5 @@
 """In-process nodes that answer clients by §8 over real sockets, with faults."""
 
-from __future__ import annotations
-
 import tempfile
 import threading
 from collections.abc import Callable, Iterator

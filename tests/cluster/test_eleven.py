@@ -5,8 +5,6 @@ its log, and the count `stalls` of its snapshot. A change of term without such a
 before, by the old leader or by the node that campaigned, is an election for no reason.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 import time

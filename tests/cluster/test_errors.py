@@ -1,7 +1,5 @@
 """The library's errors have types, and keep the exit codes of the commands."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import importlib.util
 import pickle

@@ -3,8 +3,6 @@
 A "minute" is a tenth of the run, which takes ten minutes at its full size.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 from pathlib import Path

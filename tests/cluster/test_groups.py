@@ -3,8 +3,6 @@
 `scripts/test --long all -k groups -s` prints the figures: group-writes per fsync and a fail-over table.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import statistics

@@ -1,7 +1,5 @@
 """Each kind of HTML page shows a user's text as text, and never as markup."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

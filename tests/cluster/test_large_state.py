@@ -3,8 +3,6 @@
 That size needs 16 GB of disk and 8 GB of memory. Speeds are printed and not judged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A desk over scripted frames, hands that note what they were asked, and a clock that is set."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.dashboard.rig import Rig

@@ -4,8 +4,6 @@ A cell is (sign, how it looks). Of a blank only its ground, its underline and it
 seen, so a blank's other looks do not count.
 """
 
-from __future__ import annotations
-
 import re
 
 import pyte

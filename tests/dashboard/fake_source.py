@@ -1,7 +1,5 @@
 """A source of scripted frames."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """A controller with a fake source."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 
 from cluster.common.exits import CommandError, Exit

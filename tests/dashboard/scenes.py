@@ -1,7 +1,5 @@
 """Frames by script: the same cluster in every state that a screen must show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Frames that no honest program sends: seeded mutations of honest ones, and plain noise."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Iterator, Sequence

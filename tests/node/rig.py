@@ -4,8 +4,6 @@ Nothing happens by itself. A disk job is performed when a test calls `sync`, a t
 it calls `turn`, and a message travels, encoded and decoded, when it calls `deliver`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Three whole nodes whose virtual clock moves from event to event."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

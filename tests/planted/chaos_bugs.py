@@ -1,7 +1,5 @@
 """One planted bug for each scenario of `raftdeck test`. As a program, this is a real node with such a bug."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager

@@ -4,8 +4,6 @@ python -m tests.planted.chaos_table [SCENARIO...]
 python -m tests.planted.chaos_table --write       puts the table into docs/reference/planted-bugs.md
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from concurrent.futures import ProcessPoolExecutor

@@ -4,8 +4,6 @@ A change of the plans, or of what the product sends and writes, gives a seed ano
 then search other seeds for the same finding; `table.py` tells where the search ends today.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

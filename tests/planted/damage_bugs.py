@@ -3,8 +3,6 @@
 Each is a context manager, as in `raft_bugs`. None of them shows as long as disks only lose and tear.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from typing import Any

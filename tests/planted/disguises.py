@@ -4,8 +4,6 @@ Only the messages between nodes change. They are translated when they leave and 
 node's code, and any mistake planted in it, stay as they are.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 STYLES = {

@@ -1,7 +1,5 @@
 """Bugs of the distributed log. Each replaces one piece of text in a function of the product."""
 
-from __future__ import annotations
-
 import inspect
 import textwrap
 from collections.abc import Iterator

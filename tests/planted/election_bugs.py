@@ -3,8 +3,6 @@
 Each is a context manager, as in `raft_bugs`. All but the last one cause an outage and lose no write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Measures how soon `raftdeck sim run`, with its default faults, finds each bug of `real_raft_bugs`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

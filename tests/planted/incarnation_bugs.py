@@ -3,8 +3,6 @@
 Each is a context manager, as in `raft_bugs`. The first four were real bugs of the product.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Other right ways to change the members of the full Raft, and mistakes for the stage raft-members."""
 
-from __future__ import annotations
-
 from tests.planted.real_raft_bugs import BUGS
 
 _AT_APPEND = "self.log.put(index, entry)\n        self.voters = self.voters_at(self.log.last)"

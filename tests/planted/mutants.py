@@ -14,8 +14,6 @@ equivalent (nothing can notice), harmless (an optimisation), or a gap in the tes
 unchanged tree first: whoever fails it judges nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import copy

@@ -1,7 +1,5 @@
 """Classic mistakes of a first Raft, as edits of the course's reference node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

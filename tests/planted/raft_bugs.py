@@ -4,8 +4,6 @@ Each is a context manager; within it every simulated cluster has the bug. A simu
 find them proves nothing by being green.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial

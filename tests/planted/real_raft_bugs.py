@@ -27,8 +27,6 @@ What exposes each bug:
     copycat-23       Two leaders in a row make different changes to four voters, and each change then gets a majority.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Schedules by hand that show each bug of members or snapshots. A bug that cannot happen measures no search."""
 
-from __future__ import annotations
-
 from cluster.external.maelstrom.rules import LEADER_COMPLETE, SAME_VOTERS
 from cluster.testing.chaos.scenario.script import Traffic
 from cluster.testing.sim.guests.plan import GuestPlan

@@ -1,7 +1,5 @@
 """Sessions for the reference node as a learner might add them, and mistakes for the stage raft-retries."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from tests.planted.snapshot_bugs import WITH_SNAPSHOTS

@@ -1,7 +1,5 @@
 """Snapshots for the reference node as a learner might add them, and mistakes for the stage raft-snapshots."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from tests.planted.real_raft_bugs import BUGS

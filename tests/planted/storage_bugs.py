@@ -4,8 +4,6 @@ Each is a context manager, as in `raft_bugs`. None shows before the power fails 
 a certain operation of the disk: `cluster.testing.sim.campaigns.crash_points` is on trial.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace

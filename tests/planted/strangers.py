@@ -11,8 +11,6 @@ The exit code is 0 if each style finds at least 90 % of what is found with a sta
 the seeds in total.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """Bugs that show only when syncs are switched off and on. Each has the clue with which the profile syncs finds it."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager, nullcontext
 
 from node.dlog import ends

@@ -6,8 +6,6 @@ A table's figures are those of the day: a change of the plans, of the product's 
 storage requests gives every seed another story.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import statistics
 import sys

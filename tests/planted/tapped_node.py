@@ -1,7 +1,5 @@
 """A real node that also writes each message that it sends or receives to a file, without using its ring."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

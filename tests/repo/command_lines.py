@@ -1,7 +1,5 @@
 """Parses the command lines that pages show."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -17,8 +17,6 @@ matches any lines. A benchmark may miss its goals on a slow machine, and may exi
 figure was not measured. `git clone`, `scripts/demo` and `scripts/test` are skipped, because CI runs them itself.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator

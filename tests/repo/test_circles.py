@@ -4,8 +4,6 @@ The graph is read from the source, so imports within functions and for type chec
 That a submodule loads its package is left out: a package may collect what its submodules define.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Collection, Mapping
 from graphlib import CycleError, TopologicalSorter

@@ -1,7 +1,5 @@
 """What can be checked of the docs without running them. tests/repo/test_pages.py runs them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

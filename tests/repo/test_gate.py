@@ -1,7 +1,5 @@
 """The gate's own parts: what it installs, what it counts, and how long suites are chosen."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

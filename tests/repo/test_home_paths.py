@@ -1,7 +1,5 @@
 """A leading `~` in a path of the public interface means the home directory."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The static contracts in pyproject.toml check who may import whom; these tests ch
 loaded, lazy imports and re-exports included.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

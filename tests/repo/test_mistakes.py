@@ -1,7 +1,5 @@
 """The examples of docs/how-to/client-mistakes.md, copied and run as a user would."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -4,8 +4,6 @@ It uses each Python of the classifiers that is on PATH or belongs to pyenv. pip 
 dependencies, as it does for a user, and one test pins the oldest. So this suite needs a package index.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

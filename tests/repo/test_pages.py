@@ -3,8 +3,6 @@
 tests/repo/pages.py says what counts as a step, and when an output matches.
 """
 
-from __future__ import annotations
-
 import fcntl
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The package `raftdeck`: what it exports, and what a type checker sees of it."""
 
-from __future__ import annotations
-
 import ast
 import builtins
 import os

@@ -4,8 +4,6 @@ A rule is a function from a source file to its complaints. Every rule is shown r
 snippet first, so that none of them can rot into a check that never fails.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The Python examples of the manual pass mypy, outside of the checkout and without its settings."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

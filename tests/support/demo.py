@@ -1,7 +1,5 @@
 """Input for the demo, and its processes."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Clusters with distributed logs, and records to write and read."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """One node process, started by hand as the supervisor does it (`cluster.emulator.supervisor.children.processes`)."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

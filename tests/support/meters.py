@@ -1,7 +1,5 @@
 """What the kernel says of a cluster's processes: CPU time, memory, wake-ups, bytes on disk."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import threading

@@ -5,8 +5,6 @@ condition, makes each condition true, and weakens each comparison, each min or m
 more mutant keeps the match indexes of an earlier term.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A reader who follows a page of the manual in a copy of the checkout."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

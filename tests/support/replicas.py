@@ -1,7 +1,5 @@
 """Replicas of the key-value machine that apply the same commands."""
 
-from __future__ import annotations
-
 import struct
 
 from cluster.client.paging import dialogue

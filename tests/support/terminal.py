@@ -1,7 +1,5 @@
 """A program in a real pseudo-terminal: keys go in, what was painted comes out as a grid of cells."""
 
-from __future__ import annotations
-
 import codecs
 import fcntl
 import os

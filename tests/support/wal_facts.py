@@ -1,7 +1,5 @@
 """What the nodes' own logs say, read frame by frame: for assertions that trust nobody's word."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

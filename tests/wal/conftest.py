@@ -1,7 +1,5 @@
 """A log that the tools look at, and an empty disk in memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A disk in a directory with its faults, for the tests of `wal.faults.filesystem` and `wal.faults.power_loss`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Holds file operations until a test lets them pass."""
 
-from __future__ import annotations
-
 import threading
 
 from wal.faults.memory_disk import MemoryDisk

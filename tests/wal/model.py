@@ -1,7 +1,5 @@
 """What a log should hold after a list of records, told without any code of `wal.group_log`."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A log with a policy, on a disk in memory and a clock that the test sets."""
 
-from __future__ import annotations
-
 from tests.wal.stepped import open_stepped
 from tests.wal.support import DIRECTORY, SMALL, batch, spans, uids
 from wal import AppendHandle, SyncPolicy, recover

@@ -1,7 +1,5 @@
 """A log whose jobs a test runs one by one."""
 
-from __future__ import annotations
-
 from tests.wal.support import DIRECTORY, IDENTITY, SMALL, StepDriver
 from wal import JobRunner, Log, LogIdentity, OpenOptions, Recovered, SyncPolicy
 from wal.driver import OnComplete

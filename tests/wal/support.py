@@ -1,7 +1,5 @@
 """What the tests of `wal` share: a driver that waits to be pumped, small policies, a model."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

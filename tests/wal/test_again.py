@@ -1,7 +1,5 @@
 """Live batches appended again: they move to the head, and nobody pins the segments behind them."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

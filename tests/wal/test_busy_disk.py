@@ -1,7 +1,5 @@
 """A disk at work: a power cut strikes it there, and nobody waits until it is quiet."""
 
-from __future__ import annotations
-
 import errno
 import tempfile
 import threading

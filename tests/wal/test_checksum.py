@@ -1,7 +1,5 @@
 """CRC-32C: every implementation against crcmod, the oracle."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Compressed bodies: exact, worth it or left alone, and never larger than they may be."""
 
-from __future__ import annotations
-
 import random
 import sys
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Damage that a crash cannot explain is refused, and nothing is changed (docs/explanation/durability.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.wal.stepped import step_log

@@ -4,8 +4,6 @@ A row is where the log is damaged, whether it was stopped cleanly, and what stan
 what an open does about it follows. The page and this file name the same rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Group commit by a thread, by the caller, and the files of the real disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Full disks, failed syncs and early ends (docs/explanation/durability.md, "Failure")."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import random

@@ -1,7 +1,5 @@
 """One damaged byte, at every place: a torn tail is told from corruption (docs/explanation/durability.md)."""
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from collections.abc import Iterator

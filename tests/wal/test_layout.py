@@ -1,7 +1,5 @@
 """The bytes on disk: goldens of every layout, and round trips (`wal.frame`)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

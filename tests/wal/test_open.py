@@ -1,7 +1,5 @@
 """Opening: locks, identities, formats, crashes at every step of a stop and of a recovery."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

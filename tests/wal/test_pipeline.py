@@ -1,7 +1,5 @@
 """Two threads for one log: one writes while the other syncs, and nothing is acknowledged early."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`open_wal`: appends, replays and trims, also under faults, threads and signals."""
 
-from __future__ import annotations
-
 import gc
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A queue on `open_wal` drains on a full disk, one trim at a time."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import suppress

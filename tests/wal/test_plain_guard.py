@@ -1,7 +1,5 @@
 """`open_wal` acknowledges nothing into a deleted file."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """`Wal.read` out of order: what it reads from the disk, and what its index takes."""
 
-from __future__ import annotations
-
 import tracemalloc
 from random import Random
 

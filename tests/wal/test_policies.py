@@ -1,7 +1,5 @@
 """Each optimisation is one field of the policy: what it does to the disk, and what it promises."""
 
-from __future__ import annotations
-
 import errno
 import random
 import time

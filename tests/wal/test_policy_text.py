@@ -1,7 +1,5 @@
 """How a person names a policy, and how the docs do."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import pytest

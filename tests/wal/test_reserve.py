@@ -1,7 +1,5 @@
 """A full disk still takes small records: the log keeps zeros for them, which no other program can use."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Rolling, releasing and recycling segments."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 

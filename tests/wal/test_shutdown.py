@@ -1,7 +1,5 @@
 """A program exits although it uses a writer of `wal` while Python shuts down."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

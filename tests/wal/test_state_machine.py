@@ -5,8 +5,6 @@ Whatever the rules do, an opened log holds the acknowledged state plus a prefix 
 nothing else, and nothing less. A failing run is printed as the shortest program that fails.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """A log takes less of a disk at once while little is free."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.wal.support import DIRECTORY, WITHOUT_RESERVE, batch, fill_segments, open_log

@@ -5,8 +5,6 @@
 The tests run once more, under coverage, in a process of their own; what is not taken is named.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

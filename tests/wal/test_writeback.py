@@ -1,7 +1,5 @@
 """Power-loss mode: on the real file system, and under a log. `test_power_cut` compares it with other disks."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """A wrong argument raises a clear error at the call, and the log stays usable."""
 
-from __future__ import annotations
-
 import ctypes
 import math
 import struct

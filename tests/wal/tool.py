@@ -1,7 +1,5 @@
 """What the tests of the log's tools share: a call of `raftdeck wal`, and a byte that is changed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.commands import Result, call_raftdeck

@@ -8,8 +8,6 @@ A caller gets `Work`, and calls `serve` until none is left. Each call takes one 
 sync never waits for the whole of a large one, and a change of the disk applies from the next turn on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 from itertools import groupby

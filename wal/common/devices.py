@@ -10,8 +10,6 @@ Connections share a NIC in two ways. One process divides it among whole messages
 NIC is used by several processes, which take turns at booking packets or slices on it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -7,8 +7,6 @@ An *extra* is a named set of optional dependencies, such as `compression` or `en
 clone of raftdeck's repository, and *the lock* is its file `requirements.lock`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

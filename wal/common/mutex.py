@@ -4,8 +4,6 @@ Python 3.14 looks for signals between a built-in `__enter__` and the block that 
 when an `__enter__` written in Python returns.
 """
 
-from __future__ import annotations
-
 from _thread import RLock
 
 

@@ -5,8 +5,6 @@ measured value: p99 of fewer than 100 values is their maximum, and p50 of an eve
 of the two middle ones. The module is in `wal` because every package may import `wal`.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import deque

@@ -6,8 +6,6 @@ wants the value, and a number without a unit already has that one.
 In code, times are whole nanoseconds. `MS` and `SECOND` are the units for them: `250 * MS`.
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Mapping

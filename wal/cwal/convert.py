@@ -17,8 +17,6 @@ CWal is the write-ahead log of another project; `wal.cwal.format` describes its 
 raftdeck's own format. Its *identity* names the cluster and the node that own it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

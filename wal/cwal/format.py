@@ -23,8 +23,6 @@ What the format cannot tell, and a reader of it must know:
 * There is no record of what was durable: a torn tail and damage look alike.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ damaged length leads to (`wal.cwal.format`), a long one by chance. Only our own 
 empty entry is damage.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from collections.abc import Generator, Iterator, Sequence

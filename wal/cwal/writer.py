@@ -13,8 +13,6 @@ meanwhile with one write, and syncs once (natural batching, as our own committer
 says when its entry is durable. What may wait is bounded.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence

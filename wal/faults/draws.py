@@ -4,8 +4,6 @@ No decision changes the numbers of another one. If a fault is removed from a sch
 link, all other streams stay the same. So a shrunk schedule still gives the same run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from wal.checksum import crc32c

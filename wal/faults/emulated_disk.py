@@ -5,8 +5,6 @@ for the rest of the emulated time. So the host's disk affects no measurement unl
 the difference is counted as lateness. `Work` is the bytes and operations that the emulated disk has to transfer.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Hashable, Iterable

@@ -10,8 +10,6 @@ records what took effect, how often and when, because a fault without an effect 
 random decision has its own stream (`wal.faults.draws`).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -10,8 +10,6 @@ The board is `armed` while it has a fault, a sync delay, an observer or an emula
 real machine, whose disk does the actual work.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

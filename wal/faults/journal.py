@@ -4,8 +4,6 @@ Power-loss mode (`wal.faults.power_loss`) keeps unsynced writes in memory, so th
 The file *below* is the real file on the disk. A new file has none until its directory is synced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum

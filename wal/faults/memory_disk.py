@@ -13,8 +13,6 @@ it.
 operation fails) or `PowerCut` (the process ends there).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

@@ -11,8 +11,6 @@ They follow the assumptions of docs/explanation/durability.md:
 Synced data never changes. `wal.faults.memory_disk` and `wal.faults.power_loss` apply these rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

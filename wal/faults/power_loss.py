@@ -27,8 +27,6 @@ zeros here. More than `JOURNAL_BYTES_MAX` are written below early, unsynced, nam
 do that at any time. `LOCK` and directories are the file system's own.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

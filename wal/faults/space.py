@@ -6,8 +6,6 @@ A `Demand` describes one write or allocation. Its *span* is the range of the fil
 are the ranges that have no disk space yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -8,8 +8,6 @@ record as stored in a segment file, after a prefix. A *position* is a segment nu
 Entries are *live* until they are truncated, or *released* by a compaction.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing

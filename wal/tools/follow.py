@@ -8,8 +8,6 @@ compaction has made it unnecessary. The log may then recycle its file for a late
 frames of an earlier use.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing

@@ -15,8 +15,6 @@ or a damaged place. The *bookmark* is a small file with the log's owner, its las
 position up to which it was durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field

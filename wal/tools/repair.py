@@ -26,8 +26,6 @@ A *frame* is one stored record, and a *batch* is a record with consecutive entri
 compaction is called a *trim*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A *frame* is one stored record. A `Sight` describes a frame, or a damaged place,
 *plain* log is one that `open_wal` wrote: a list of records without Raft, whose oldest ones can be *trimmed* away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final

@@ -13,8 +13,6 @@ use*. Each use has its own *uid*, which is in the prefix of all its frames. The 
 position the log was durable when the frame was written.
 """
 
-from __future__ import annotations
-
 import errno
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence

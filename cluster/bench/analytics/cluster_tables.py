@@ -3,8 +3,6 @@
 The first turn of each load is not counted, because its clients connect and find the sequencers in it.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

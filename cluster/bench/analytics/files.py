@@ -1,7 +1,5 @@
 """The parts of `bench analytics` that need only segments: the four queries of table 8.5, and the claims of §7."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

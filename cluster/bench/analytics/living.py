@@ -3,8 +3,6 @@
 python -m cluster.bench.analytics.living DIRECTORY     runs the heavy query for ever
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

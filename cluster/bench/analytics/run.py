@@ -1,7 +1,5 @@
 """Runs the parts of `bench analytics`, and sets their results beside the claims."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path

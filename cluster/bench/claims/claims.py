@@ -4,8 +4,6 @@ documents/ has the claims, the commands that measure them, and a rule for each. 
 commands printed in one run. No file stores a verdict: `judge` computes it from the two.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import statistics

@@ -1,7 +1,5 @@
 """The findings on the claims as text for a terminal, as Markdown (docs/reference/claims.md), and as JSON."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The client of the bench, for the workload lin-kv."""
 
-from __future__ import annotations
-
 import socket
 
 

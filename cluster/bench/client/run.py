@@ -4,8 +4,6 @@ Each round is a whole test of the workload lin-kv at rate 0: the clients are Pyt
 the proxy, and the history is recorded and judged. The server only looks a key up, so raftdeck sets the pace.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -7,8 +7,6 @@ Each event belongs to the node that scheduled it, or that receives its frame. A 
 in `node` and `wal` to the count of that node.
 """
 
-from __future__ import annotations
-
 import gc
 import inspect
 import sys

@@ -3,8 +3,6 @@
 A process confirms each signal with a file beside this one. Its name is the pid, and it has the calls so far.
 """
 
-from __future__ import annotations
-
 import cProfile
 import json
 import os

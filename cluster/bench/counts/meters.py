@@ -1,7 +1,5 @@
 """Counts from outside what running processes do during some work: function calls, or system calls."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -11,8 +11,6 @@ On real processes, `follower` is the mean of both followers, and the counts incl
 traces of sampled writes. The exact counts leave the last two out.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -3,8 +3,6 @@
 The laboratory stays open on a pseudo-terminal for both loads. Both have 64 writers and values of 1 KiB.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

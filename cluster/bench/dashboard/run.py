@@ -7,8 +7,6 @@ with none, by turns at 30 % load. Other programs on the machine disturb the time
 measured too, and a missed limit proves nothing if they were busy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import Counter

@@ -4,8 +4,6 @@ A `Screen` is the process and the other end of its terminal. It draws nothing. T
 here; this package does not import it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -7,8 +7,6 @@ As in the document, there are ten partitions for each node, three copies and a w
 gets the same bytes, as with hashed keys. Each turn has a new log, because chance decides its copysets.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter, deque
 from collections.abc import Iterator

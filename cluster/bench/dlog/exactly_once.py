@@ -1,7 +1,5 @@
 """`bench exactly-once`: what idempotence and transactions cost, beside §6.3 of the DLog document."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import defaultdict

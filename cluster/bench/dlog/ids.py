@@ -1,7 +1,5 @@
 """`bench ids`: the sparse counter and Snowflake ids, beside §4 of the DLog document."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

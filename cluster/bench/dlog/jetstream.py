@@ -1,7 +1,5 @@
 """NATS JetStream with three replicas and its default settings, as a peer in `bench dlog`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The data-loss lab: real nodes lose their files, and consumers count what is gone."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections import Counter

@@ -1,7 +1,5 @@
 """`bench dlog`: speed, failover, the load of a sequencer, quorums, and splits."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -9,8 +9,6 @@ counters, and every second one then raises both. So the clients themselves can s
 A *stale* read misses a commit that was acknowledged before it began. Snapshot isolation allows that.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

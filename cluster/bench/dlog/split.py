@@ -1,7 +1,5 @@
 """The part `split`: a partition splits and merges again while a producer writes to it."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """What the benches of the distributed log share."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`raftdeck bench badger`: the experiments of `node/engines/go/features.go`. They count, and measure no time."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -12,8 +12,6 @@ The bench also syncs one byte of a mapped file, which shows the size of the kern
 sync from BadgerDB 3 on; version 2 appended with `write`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -1,7 +1,5 @@
 """The paper's tables and graphs beside the measurements."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Final

@@ -8,8 +8,6 @@ It answers each line with JSON. `node/engines/go/bench.go` does the same for the
     verify      read everything, with all checks that the engine has
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

@@ -3,8 +3,6 @@
 The client takes the members in turn, so two thirds of the calls go through a follower.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import secrets

@@ -3,8 +3,6 @@
 It prints its port. It answers each line with the number of puts so far.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

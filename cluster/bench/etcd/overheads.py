@@ -3,8 +3,6 @@
 On a system without namespaces, or without the tracer, the ratio is not measured.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.bench.etcd.puts import compare_puts

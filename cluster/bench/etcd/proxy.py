@@ -1,7 +1,5 @@
 """The part `proxy`: what `up --server etcd` costs, compared with an etcd that runs alone."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

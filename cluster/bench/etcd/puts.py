@@ -1,7 +1,5 @@
 """Compares two clusters of a real etcd by turns, under clients that each send one put at a time."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Mapping, Sequence

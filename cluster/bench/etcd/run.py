@@ -1,7 +1,5 @@
 """The parts of the bench: `calls`, `gateway`, `keys`, `proxy`, `packets` and `watcher`."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence

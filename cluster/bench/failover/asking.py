@@ -1,7 +1,5 @@
 """Asks the nodes of a cluster directly, so that the supervisor's frames delay neither an event nor its result."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterable, Mapping

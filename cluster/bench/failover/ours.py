@@ -1,7 +1,5 @@
 """Our cluster in `bench failover`. Events go straight to the leader, so that no other process delays them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

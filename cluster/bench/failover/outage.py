@@ -1,7 +1,5 @@
 """The result of one event in `bench failover`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """etcd in `bench failover`: three members with their default settings, probed through its HTTP gateway."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -5,8 +5,6 @@ after the work, whichever is longer, because the next leader may be farther from
 write is the usual time plus three of the longest round trips, each with a sync at both ends.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator, Sequence

@@ -19,8 +19,6 @@ A leader that hands over, or whose disk hangs, still acknowledges writes for a w
 time between two acknowledged writes: what a client notices. With `--peers`, etcd does the same in the same run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ the shortest timeout. Two followers miss the last entry, so they cannot win, but
 timers start together. The leader ends at a random moment between two heartbeats.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """Compares the simulator with a bare pipe, which gives the same lines to the same program and decodes nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

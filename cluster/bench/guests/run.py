@@ -8,8 +8,6 @@
 Every message is recorded, as in `raftdeck test`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -1,7 +1,5 @@
 """What the bench does with confluent-kafka. A failed client raises `ChildError`."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time

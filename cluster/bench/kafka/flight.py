@@ -3,8 +3,6 @@
 Both clusters run at once, with the same records, and the readers take turns. Nobody writes meanwhile.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable

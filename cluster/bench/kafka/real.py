@@ -7,8 +7,6 @@ Kafka runs without the fault proxy, and with its default threads and timeouts. I
 come from 20 producers. A failover lasts from `kill -9` of a partition's leader until the next acknowledged write.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The parts of the bench: `records`, `idle`, `metadata`, `real`, `flight`, `copies` and `transactions`. The client is confluent-kafka."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

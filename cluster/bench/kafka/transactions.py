@@ -6,8 +6,6 @@ the sessions of its brokers would end.
 The goals are Kafka's rate on ten nodes, and at most twice the CPU time of three nodes for a transaction.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path

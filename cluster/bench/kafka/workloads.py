@@ -1,7 +1,5 @@
 """Timed workloads for any Kafka brokers, with confluent-kafka. A failed client raises `ChildError`."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time

@@ -10,8 +10,6 @@ follower without clients, which sends only short acknowledgements. It also count
 is the paper's definition, and divides that among the members. The device counts all other programs too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

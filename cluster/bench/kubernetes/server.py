@@ -1,7 +1,5 @@
 """A real kube-apiserver on 127.0.0.1, for the bench and for the tests. It runs without kubelets or controllers."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import secrets

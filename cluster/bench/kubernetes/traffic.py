@@ -6,8 +6,6 @@ happens when the server rebuilds its cache, for example after its own watch on t
 repeatedly. Objects are never changed, so a list has every write that the watch was refused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

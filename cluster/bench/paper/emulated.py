@@ -12,8 +12,6 @@ that waits for each batch can. With a disk of D, a NIC of C and a sync of L, a b
 The paper's 0.75 and 1.25 from 3 to 11 nodes give two equations, and so L = 0.96 × S / D and C = 10.7 × D.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

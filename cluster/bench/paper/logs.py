@@ -6,8 +6,6 @@ in the page cache says nothing about a disk.
     python -P -m cluster.bench.paper.logs DIRECTORY PARENT_PID
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@ As printed, neither is valid Go: the first returns outside of
 its function, and the second takes three results from functions that have two.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -7,8 +7,6 @@
 The paper has three sets of tables, and does not say how they differ. Here each set has its own entry size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, replace
 from functools import partial

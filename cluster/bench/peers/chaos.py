@@ -4,8 +4,6 @@ Only processes and links of another product can be broken from outside. So for a
 SIGKILL, and steps for clocks are left out. Each product has its default timeouts.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

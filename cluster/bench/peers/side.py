@@ -1,7 +1,5 @@
 """Another product in a bench. The supervisor runs it from a recipe, like any real server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

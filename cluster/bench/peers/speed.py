@@ -1,7 +1,5 @@
 """etcd and PySyncObj in `bench replication --peers`: with their default settings."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

@@ -6,8 +6,6 @@ All settings are the defaults, with a journal and a dump on disk. A read goes th
 PySyncObj promises nothing for a local read. A request for `/load` measures its speed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -41,8 +41,6 @@ keys) and `values`, two parts.
 # mypy: disable-error-code="attr-defined"
 # ruff: noqa: TID251
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

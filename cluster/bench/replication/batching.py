@@ -5,8 +5,6 @@ sync what has arrived during the last one, which is rs on average. With the prob
 next write gets a sync of its own. So a sync has rs + e^(-rs) entries.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping, Sequence

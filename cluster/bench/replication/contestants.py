@@ -5,8 +5,6 @@ the kernel, and the counters of the nodes are read before and after. Before the 
 have caught up, and have finished their snapshots.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ it submits puts at fixed times, in bulks of the same size.
     python -P -m cluster.bench.replication.driver '{"parent": PID, "cluster_id": HEX, "nodes": {"1": ADDRESS}}'
 """
 
-from __future__ import annotations
-
 import dataclasses
 import gc
 import json

@@ -1,7 +1,5 @@
 """Starts raftdeck or a real etcd on emulated machines, and watches the cluster while a load runs."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -5,8 +5,6 @@ and the clients half of C / (n - 1). Its time runs from its first contact until 
 the clients should get 0.9 of C / 2.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ At a fixed rate, latency counts from when an operation was due. Our producer has
 record of `far-log` waits a tenth of a round trip for its batch.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

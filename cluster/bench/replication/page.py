@@ -1,7 +1,5 @@
 """The tables and charts of `bench replication`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final

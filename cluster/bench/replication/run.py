@@ -8,8 +8,6 @@ The bench has parts. `matrix` is every combination of nodes, value size and outs
 are short. The other parts have the limits, and their turns are longer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The clients of `cluster.bench.replication.traffic`, each with its default settings. Those of etcd's API talk to `LEADER`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

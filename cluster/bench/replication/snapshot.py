@@ -1,7 +1,5 @@
 """The row `disk-snapshot`: the latency at half of a disk's rate, while the nodes write snapshots and begin segments."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Runs the emulator's load against every system on emulated hardware. Each operation is a call of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -1,7 +1,5 @@
 """The part `writers`: each write is a request of its own, as in the dashboard's load and from a gateway's clients."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

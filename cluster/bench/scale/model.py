@@ -8,8 +8,6 @@ adds such parts too:
 The weights are fitted so that the squares of the relative errors are smallest. None may be negative.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from operator import mul

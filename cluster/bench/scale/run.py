@@ -4,8 +4,6 @@ Every second number of nodes, and one value size, are left out of the fit. The m
 these rows. Nothing here is measured: all figures follow from the given report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path

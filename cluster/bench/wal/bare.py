@@ -10,8 +10,6 @@ file. Only the loop is timed, including the encoding of records, if there is any
 # mypy: disable-error-code="attr-defined"
 # ruff: noqa: TID251
 
-from __future__ import annotations
-
 import os
 import time
 import zlib

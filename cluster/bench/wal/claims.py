@@ -4,8 +4,6 @@ The claims are copied from the tables of these documents (docs/reference/sources
 they were measured. So only ratios can be compared, not absolute figures.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final

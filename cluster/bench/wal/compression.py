@@ -6,8 +6,6 @@ time, so other programs on the machine do not matter; `cpu` includes the log's t
 a batch in the log, divided by its size without compression.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import sysconfig

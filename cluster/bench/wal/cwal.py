@@ -10,8 +10,6 @@ The report shows the figures of CWal's article beside ours. Its program counts m
 variant. So the rows `stream: …` repeat the article's six benchmarks by its own method (`stream`).
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What pre-allocation does to files that grow side by side: their extents, and how evenly they take writes."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

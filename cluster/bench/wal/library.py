@@ -1,7 +1,5 @@
 """Compares `open_wal` with the `Log` below it: the same records and policy, in short turns."""
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import threading

@@ -4,8 +4,6 @@ They are SQLite in WAL mode, LMDB, and the WAL of RocksDB (rocksdict). Each one 
 whole databases and also update an index. So the ratio shows what a log alone saves, not which one is better.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

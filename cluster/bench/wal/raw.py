@@ -4,8 +4,6 @@ The records are encoded before, because a leader encodes a batch once for all no
 does. So the benchmark measures the time from `append` to the acknowledgement, and the time of recovery.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -9,8 +9,6 @@ together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`
 (`claims`), `method`, `tuning` and `slow tuning` (`workshop`), `fragments`, `library`, `cost`, `strace`, `scan`, `peers`.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import time

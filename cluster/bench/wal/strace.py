@@ -3,8 +3,6 @@
 python -m cluster.bench.wal.strace VARIANT DIRECTORY      (the child: prints its own counts)
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 Such a sync leaves the newest entries in the process, so it does not make them durable. `wal.cwal.writer` has no buffer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """The tables of `bench wal`. Most bars are logarithmic, because the variants differ by a factor of a hundred."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

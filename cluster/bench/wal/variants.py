@@ -4,8 +4,6 @@ All variants of one shape write the same data. The time includes encoding, but n
 its file and removing it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

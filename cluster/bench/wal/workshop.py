@@ -5,8 +5,6 @@ of a sync, so it also runs with syncs as slow as the workshop's. `tuning` gives 
 heavy load, and `slow tuning` repeats the heavy one with those slow syncs.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

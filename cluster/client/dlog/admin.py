@@ -6,8 +6,6 @@ its offsets, and an *epoch* is the stretch of the partition that one sequencer w
 offset can be read. The *last stable offset* is where the oldest open transaction begins.
 """
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import secrets

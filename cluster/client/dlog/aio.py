@@ -3,8 +3,6 @@
 They take the arguments of `Admin`, `Producer` and `Consumer`. Whatever may block runs on a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Concatenate, Self

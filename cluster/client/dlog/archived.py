@@ -4,8 +4,6 @@ The archiver copies a log's records into an archive, and may then *trim* the log
 It stores each trim's offset in the replicated map before it sends the trim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final
 

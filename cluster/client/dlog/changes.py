@@ -5,8 +5,6 @@ The *catalog* lists all logs. Each partition of a log covers a range of key hash
 keep their records, but new records go to their successors.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import pairwise

@@ -8,8 +8,6 @@ Each partition has a `Reader`, whose next read runs in the background. A partiti
 next record for the caller. A split or a merge closes partitions (the *parents*), and adds successors for their keys.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping

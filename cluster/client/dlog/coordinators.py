@@ -11,8 +11,6 @@ times in a number's ids. A coordinator raises it before it passes it, and the ne
 mark.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable

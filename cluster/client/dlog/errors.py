@@ -1,7 +1,5 @@
 """The errors of the distributed log, in addition to those of `cluster.client.types`."""
 
-from __future__ import annotations
-
 from cluster.client.types import (
     ClientError,
     DefiniteError,

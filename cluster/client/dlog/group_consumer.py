@@ -10,8 +10,6 @@ a new *generation*, in which each member computes its *share* of the partitions.
 while its generation is the newest. A *family* is a set of partitions that splits or merges connect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import secrets

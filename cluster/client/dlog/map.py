@@ -1,7 +1,5 @@
 """The replicated map for the coroutines of `node.dlog.loop`. A `Session` or the simulator does the I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

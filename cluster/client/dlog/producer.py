@@ -8,8 +8,6 @@ thread (the `Session`) passes each delivery to the `LogWriter` as one *chunk*. A
 the deliveries that hold the records of one call.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 from bisect import bisect_right

@@ -9,8 +9,6 @@ last stable offset, where every transaction has ended. It looks ahead in the hea
 does not fetch the batches of an aborted transaction. So no node keeps a list of aborted ranges.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from itertools import accumulate, islice, takewhile

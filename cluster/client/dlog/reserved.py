@@ -11,8 +11,6 @@ A *view* is a computation over logs that raftdeck keeps up to date. It owns two 
 view, and its *state*, with the suffix ".state". An *archive* is a long-term copy of a log.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Container
 from typing import Final

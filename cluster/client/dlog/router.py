@@ -5,8 +5,6 @@ once. They keep the question for a while. So a new sequencer answers as soon as 
 costs no time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A thread with sockets that runs the coroutines of a client of the distributed log."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -14,8 +14,6 @@ A *restore* starts the cluster from an older copy of its data, which can remove 
 producer's *epoch* rises whenever a producer takes its name, and the cluster *fences* (refuses) older epochs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Collection, Iterable, Iterator

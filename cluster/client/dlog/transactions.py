@@ -27,8 +27,6 @@ commits or aborts a transaction in one partition. A `revision` is that of the st
 write succeeds only if it is unchanged. A *restore* starts the cluster from an older copy of its data.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, Literal, NamedTuple

@@ -10,8 +10,6 @@ batch is *in doubt* if an attempt may have stored it. A split or a merge *closes
 its keys.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence

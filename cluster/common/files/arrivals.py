@@ -5,8 +5,6 @@ the switch and the listeners, which take any bytes for a request. They write to 
 the node is frozen or dead by then. A time in the future means that a request is open.
 """
 
-from __future__ import annotations
-
 import mmap
 from pathlib import Path
 from typing import Final

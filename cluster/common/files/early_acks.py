@@ -6,8 +6,6 @@ them, and the supervisor waits for them before a clean stop.
     nI.acks    u64 (1: the node is about to stop) · `Counts` as seven u64 …
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """`RUN_DIR/etcd.json`, `kafka.json` and so on: a gateway tells its ports in this file."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The clusters that can be addressed by name: those that run, and those in the default directory."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

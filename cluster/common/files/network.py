@@ -1,7 +1,5 @@
 """`RUN_DIR/hardware.json`: the hardware in force, for clients, listeners and the switch. Without any, it is absent."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterable, Mapping

@@ -7,8 +7,6 @@ It books the NICs of both ends at once, so idle NICs cost one transfer time.
 There is no lock, because a node may be frozen. A lost update lets a slice pass early.
 """
 
-from __future__ import annotations
-
 import mmap
 from dataclasses import astuple, dataclass, replace
 from pathlib import Path

@@ -6,8 +6,6 @@ Nothing in a CSV file says who wrote it. So such a file gets a mark in the last 
 an edit makes invalid. Without the mark, a file that looks like an output is kept under another name.
 """
 
-from __future__ import annotations
-
 import contextlib
 import filecmp
 import glob

@@ -1,7 +1,5 @@
 """The kinds of files that commands write: who may read each, and which existing file it may replace."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal
 

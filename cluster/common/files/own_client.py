@@ -1,7 +1,5 @@
 """Where a running cluster keeps a user's client (`cluster.testing.kinds.server.clients`), and that client's output."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Final

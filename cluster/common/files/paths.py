@@ -62,8 +62,6 @@ A socket has the suffix `.shut` while it refuses new connections. With `--bin`, 
 `supervisor.guests` carry JSON lines.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

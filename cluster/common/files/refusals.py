@@ -1,7 +1,5 @@
 """`RUN_DIR/refusals`: which users each listener has refused. The listeners append to it, and `raftdeck status` shows it."""
 
-from __future__ import annotations
-
 import contextlib
 import pwd
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The script that repeats a run."""
 
-from __future__ import annotations
-
 import shlex
 import sysconfig
 from pathlib import Path

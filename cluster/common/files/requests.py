@@ -5,8 +5,6 @@ gateway that is killed. A number in shared memory says how large the file may gr
 costs only the look at that number.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -6,8 +6,6 @@ After a kill or a power cut between them there is no DIR, and `up` would create 
 new directory first gets a file with the name to which the old one goes, and the next command undoes the first rename.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How much a directory holds, and how long nodes may take to load that at their start, or to stop."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

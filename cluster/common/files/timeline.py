@@ -14,8 +14,6 @@ filesystem also restores the inodes, and is not noticed.
 `timeline` is the line "ID CTIME", or after a stop "ID INODE BIRTH". `timeline.stamp` is empty.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The time axis that the charts of a page share, and the bars and labels of their tracks."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

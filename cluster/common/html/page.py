@@ -3,8 +3,6 @@
 Callers pass plain values and never markup, so Jinja2 escapes every text. A chart is a list of `Element`s.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ click's: options may stand anywhere, `--flag=value` is `--flag value`, a value m
 keeps its last value, and `--` ends the options.
 """
 
-from __future__ import annotations
-
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 msgspec refuses an unknown key or choice without naming the valid ones.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import inspect

@@ -1,7 +1,5 @@
 """Hides passwords and tokens in a command line. Reports travel further than command lines, as into the logs of CI."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Every file of a user comes in through this module. The result is the same in UTF
 with or without a byte order mark, and with any line ends. Other encodings are refused.
 """
 
-from __future__ import annotations
-
 import codecs
 import io
 import json

@@ -6,8 +6,6 @@ short number, or if raftdeck's own source code or the operating system uses it. 
 go even if they consist of such words.
 """
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import errno

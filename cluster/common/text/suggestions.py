@@ -1,7 +1,5 @@
 """Finds the choice that a word names, and has the words with which an error offers the valid choices, and the nearest one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -1,7 +1,5 @@
 """Measures, pads and cuts text by the cells of a terminal: 日 takes two, and a combining accent none."""
 
-from __future__ import annotations
-
 import textwrap
 
 

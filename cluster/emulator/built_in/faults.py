@@ -1,7 +1,5 @@
 """The faults that only raftdeck's own nodes have: those of leadership, members, timers and load."""
 
-from __future__ import annotations
-
 import os
 import resource
 import threading

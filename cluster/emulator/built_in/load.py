@@ -1,7 +1,5 @@
 """Where the knob `load` writes to on raftdeck's own nodes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cluster.client.api import SLOW_TIMEOUT_S, Client

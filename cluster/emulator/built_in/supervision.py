@@ -1,7 +1,5 @@
 """What the supervisor does for raftdeck's own nodes, beyond the defaults."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The supervisor and the command line check a fault without the libraries of these
 and tests compare them with the gateways.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

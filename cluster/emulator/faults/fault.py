@@ -3,8 +3,6 @@
 The supervisor, the simulator and the bench of other systems all use this.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Checks the verbs of `cluster.emulator.faults.table` against what a kind of node declares."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.common.exits import UnsupportedFaultError, UsageError

@@ -6,8 +6,6 @@ which is missing here. Errors that it does not provoke, such as those of ACLs, q
 coordinators, response classes and clients of Kafka 3.9.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 The command line, scenario files and Python read them with `Option.read`, and the supervisor checks them with it.
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The line with which the command line and the dashboard confirm a verb."""
 
-from __future__ import annotations
-
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import ACTIONS_BY_NAME

@@ -1,7 +1,5 @@
 """What a verb of `cluster.emulator.faults.table` returns."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 

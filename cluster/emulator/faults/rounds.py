@@ -4,8 +4,6 @@ The supervisor and the simulator run these same generators, and pass in how thei
 A function that they pass raises `CommandError` if the cluster refuses, or takes too long.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final

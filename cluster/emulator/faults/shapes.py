@@ -3,8 +3,6 @@
 Real clusters and both simulators use these functions. The shapes are those of Jepsen's nemesis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import permutations, product
 

@@ -4,8 +4,6 @@ The command line, keys, command palette, help and scenario steps are made from `
 accepts exactly these. Each row also says how the simulator plays it. Programs call `cluster.act(name, selector)`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@
 imported late, because most connections to a cluster cause no fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from inspect import Parameter, Signature
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The faults that a recipe declares, as a cluster's spec and its frames list them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

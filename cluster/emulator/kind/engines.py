@@ -1,7 +1,5 @@
 """Provides what a storage engine needs, before any process of a cluster opens it."""
 
-from __future__ import annotations
-
 from cluster.common.exits import MissingExtraError, UnfitEnvironmentError
 from node.config import BADGER, DISK_ENGINES
 from wal.common import extras

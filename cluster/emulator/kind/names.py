@@ -3,8 +3,6 @@
 Files and frames store only labels, never the path of a module, so a data directory cannot choose code to run.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from importlib import import_module

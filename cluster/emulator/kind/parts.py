@@ -1,7 +1,5 @@
 """The parts of a system of real servers, as a cluster's spec and its frames describe them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ a kind only when that kind adds it. The declaration is loaded by every command, 
 instead of importing it. docs/contributing/add-a-kind.md is the guide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal

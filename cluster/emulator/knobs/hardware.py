@@ -4,8 +4,6 @@ A preset or a file replaces all five texts, and the other settings come on top. 
 or regions, such as "n3=1MB/s", leaves the others as they are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The command `node add`, as scenarios, recordings and the dashboard have it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Self

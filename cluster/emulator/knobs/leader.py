@@ -1,7 +1,5 @@
 """The knob `leader_region`: which nodes it names. The leaders move themselves (`node.policy.preference`)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from cluster.common.exits import UsageError

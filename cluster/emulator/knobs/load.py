@@ -1,7 +1,5 @@
 """The knob `load_regions`: which regions it names."""
 
-from __future__ import annotations
-
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
 from cluster.emulator.knobs.hardware import hardware_of

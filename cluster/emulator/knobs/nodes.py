@@ -1,7 +1,5 @@
 """Translates between the knobs and the settings of nodes, for real and for simulated clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final

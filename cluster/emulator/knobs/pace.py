@@ -1,7 +1,5 @@
 """The knob `slow`: the tempos through which the nodes go (`node.runtime.timers`), and what follows for clients."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

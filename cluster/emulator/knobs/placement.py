@@ -5,8 +5,6 @@ members in their order, and numbers are never used again. So the stored text nam
 would be wrong. Giving that text again then moves nobody. The counts leave permanent learners out, so these are always named.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from itertools import cycle

@@ -1,7 +1,5 @@
 """`--hardware`: the presets, and the TOML file that describes machines. Both become the texts of `node.hardware.notation`."""
 
-from __future__ import annotations
-
 import os
 import reprlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The distributed log that the cluster's own load writes records to, as the knobs describe it."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from cluster.common.exits import UsageError

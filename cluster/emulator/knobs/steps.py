@@ -1,7 +1,5 @@
 """The command `tune` as a step of a scenario: "tune --sync naive --sync-ms 4"."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """Checks the request for a sweep, and follows one to its end. `cluster.emulator.supervisor.sweeper` runs it."""
 
-from __future__ import annotations
-
 import re
 import reprlib
 import time

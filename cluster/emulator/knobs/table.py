@@ -3,8 +3,6 @@
 The supervisor applies them (`cluster.emulator.supervisor.tuning`), and every frame has their values (`cluster.emulator.status.knobs`).
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Raft's three timers depend on each other, so those that a user has not given follow the given ones, or the hardware."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final

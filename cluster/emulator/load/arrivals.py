@@ -1,7 +1,5 @@
 """Poisson arrivals for `cluster.emulator.load.run.Load`, and the bounded queue in which they wait to be sent. In ns."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections import deque

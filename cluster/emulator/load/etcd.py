@@ -4,8 +4,6 @@ It uses etcd's JSON gateway, which needs no extra. etcd keeps every revision unt
 the target compacts the history. That would also take the history of a user's keys, so beside those it stops instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The load overwrites its keys, so most clusters stop growing by themselves. The e
 do not.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ acknowledged offsets only rise (`cluster.emulator.load.offsets`). `read` appends
 the high watermark may lag after an election. So no consumer is needed, and retention does not count as a loss.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -5,8 +5,6 @@ announces a new epoch, which means that a process or a leader has changed. Betwe
 that is when the keys are read back (`cluster.emulator.load.audit`).
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

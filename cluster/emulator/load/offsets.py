@@ -4,8 +4,6 @@ Theory of operation. One producer writes, so the acknowledged offsets of a parti
 out again, or lies beyond the end, the log has lost every acknowledged record from that offset on.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """What a run of the load generator (`cluster.emulator.load.run`) is to do, and its limits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final

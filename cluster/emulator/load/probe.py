@@ -5,8 +5,6 @@
 many outstanding writes can fill it from its observer, as the demo does. All times are `time.monotonic()`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """How a load hands its puts to a store: as a list, whose answers come back to a listener in lists."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable

@@ -4,8 +4,6 @@ An answer is stale if it lacks a put of its key that was acknowledged before the
 not values, so another client's put or delete never makes an answer look stale.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 Every put is a record whose key chooses the partition. `cluster.emulator.load.offsets` counts the lost ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Sequence

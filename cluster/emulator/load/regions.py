@@ -1,7 +1,5 @@
 """Spreads the cluster's own load over regions, and times each region. Every key belongs to one region."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """When the operations of a load are due: in a closed loop, an open loop, below a ceiling, or at random. In ns."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import repeat

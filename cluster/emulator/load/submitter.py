@@ -1,7 +1,5 @@
 """Turns the due operations of a load into puts and gets, and tells the observer and the load of their ends."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

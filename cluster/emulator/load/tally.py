@@ -1,7 +1,5 @@
 """Counts the operations of a load that have ended, and their latencies."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from typing import Final

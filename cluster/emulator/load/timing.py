@@ -4,8 +4,6 @@ The nodes choose the writes to trace (`node.tracing.writes`), and the supervisor
 knows a write by the id of its request and by its revision, so these are the keys here.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ wait for them. A put waits here as long as it would have waited
 at the leader, so its latency is the same.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -11,8 +11,6 @@ like a part or a round of another. When an input ends before the run does, `roun
 `…#r000002`: every put writes a fresh key, whose version must end as 1 if it was applied once.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import random

@@ -6,8 +6,6 @@ how long a pause they may show at most. A picture is painted whole once, and aft
 differs from the one before: that makes a film ten times smaller. Pure.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

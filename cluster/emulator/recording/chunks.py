@@ -11,8 +11,6 @@ A run has one or more files, with the same `run` in their headers. A FULL record
 and may be read-only. The frames are decoded only when they are asked for (`frame_document`).
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 import zlib

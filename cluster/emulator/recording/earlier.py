@@ -1,7 +1,5 @@
 """Infers the commands of a run whose recording has none, from its frames and events."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import count
 from typing import Final

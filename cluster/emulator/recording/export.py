@@ -1,7 +1,5 @@
 """A recording for other programs: one JSON document per frame and per event."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict

@@ -4,8 +4,6 @@ Each question is a short query, so that the recorder of a running cluster never 
 skips frames that are damaged, or that the recorder has just deleted.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from bisect import bisect_left, bisect_right
 from collections import deque

@@ -11,8 +11,6 @@ newest ones up to number `events_to`. `messages.data` is a list of the `MessageR
 frame, also as msgpack and zlib. They were sent from `first_ms` to `last_ms`.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import zlib

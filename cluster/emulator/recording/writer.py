@@ -13,8 +13,6 @@ Arithmetic: a frame of 11 nodes under load takes 1.8 KB. At 10 Hz, while a dashb
 the last 50 minutes; at 1 Hz the last eight hours.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -3,8 +3,6 @@
 It reads the rare `MessageRecord`s of Raft, for the events, `raftdeck leader why` and the report of a run.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Where a batch forms: in the client, at the leader, or in the log's group commit. Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from cluster.emulator.status.frames import ClusterFrame

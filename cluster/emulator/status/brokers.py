@@ -1,7 +1,5 @@
 """The roles of Kafka's brokers. They follow from the sessions, so all readers agree."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A node's catch-up with the cluster, and the words for it in events, `status`, reports and on the screen."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 

@@ -4,8 +4,6 @@
 docs/reference/figures.md show the definitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The conditions of `status --wait`: turns `leader=1,healthy=5` into a test of frames. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

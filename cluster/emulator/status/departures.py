@@ -3,8 +3,6 @@
 The supervisor and the simulator's operator both use this rule, after that of `cluster.emulator.status.voters`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 
 from node.dlog.copysets import with_substitutes

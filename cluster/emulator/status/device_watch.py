@@ -5,8 +5,6 @@ figures are the host's in two cases: it delivers late, or writes take much longe
 the CPU is short. A judgement changes only when the opposite has held for `STEADY_S`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace

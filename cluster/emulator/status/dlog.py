@@ -1,7 +1,5 @@
 """The distributed log in a `ClusterFrame`, put together from what the nodes say."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace

@@ -4,8 +4,6 @@ The nodes report why they lost their last leader (`node.raft.cause`). Here that 
 events, the dashboard and `raftdeck leader why`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final

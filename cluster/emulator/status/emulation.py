@@ -1,7 +1,5 @@
 """What a frame says about emulated machines. `cluster.emulator.status.device_watch` measures it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

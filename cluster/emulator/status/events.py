@@ -1,7 +1,5 @@
 """What happens to a cluster, as its supervisor reports it."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final, Literal

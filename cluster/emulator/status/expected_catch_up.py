@@ -1,7 +1,5 @@
 """What a scenario can expect of a return: `caught up n3 by snapshot with 100 entries within 5s`. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """What a supervisor reports of its faults: where they stand, and the proof of their effect."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

@@ -3,8 +3,6 @@
 `status`, the dashboard and the report all take them from here (docs/reference/figures.md).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

@@ -14,8 +14,6 @@ second (five above six nodes), otherwise one, plus one for each event. Frames ta
 at most 64 groups, active ones first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from math import inf

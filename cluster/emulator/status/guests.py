@@ -1,7 +1,5 @@
 """What is known about a user's program beside the frames, and the words for its messages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Emulated hardware in words, for `status`, the dashboard, `load` and reports."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import asdict
 from itertools import combinations, pairwise

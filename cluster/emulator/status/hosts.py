@@ -1,7 +1,5 @@
 """How the nodes of a cluster are spread over hosts."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ Each broker reports its own copy of the metadata. That of a broker which is cut 
 node of the active controller counts.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from typing import Final

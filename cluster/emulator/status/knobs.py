@@ -1,7 +1,5 @@
 """What a frame says about the knobs (`cluster.emulator.knobs.table`) and about the cluster's own load."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

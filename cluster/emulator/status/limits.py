@@ -1,7 +1,5 @@
 """What emulated hardware allows, by formula. Pure. The formulas count only the headers of packets, so a cluster stays a little below."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from typing import Final, Literal, NamedTuple

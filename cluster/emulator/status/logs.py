@@ -4,8 +4,6 @@ Each number is the term of one durable entry, from index 1. A bar follows the la
 bar, the commit index is not compared.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

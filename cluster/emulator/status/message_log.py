@@ -7,8 +7,6 @@ before it. The two notes come in any order. So an arrival waits until the sender
 Each change of a record gets a version. A reader asks for the changes `since` the last version that it has.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ by the supervisor and stored beside the frames. Unlike an event, a record change
 later version with the same `sequence` replaces the earlier one (`merged`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal

@@ -10,8 +10,6 @@ The marks are the ASCII signs of `cluster.emulator.status.symbols`. Time is coun
 of the cluster, as on the dashboard. Pure.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 from typing import Final

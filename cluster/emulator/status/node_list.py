@@ -1,7 +1,5 @@
 """What every list of nodes needs: their order, and which of them have no log."""
 
-from __future__ import annotations
-
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.nodes import NodeFrame

@@ -1,7 +1,5 @@
 """One node in a `ClusterFrame`: what the kernel says of its process, and what it says of itself."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final

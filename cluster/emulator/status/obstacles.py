@@ -1,7 +1,5 @@
 """What can keep a running node from saving the quorum, and its thresholds. `ClusterFrame.obstacle` finds it."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the frames say about the parts of a system and about several leaders, as text and as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.common.text.plurals import counted

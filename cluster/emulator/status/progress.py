@@ -7,8 +7,6 @@ The time in which an Append crosses a narrow link does not count. It does not en
 may drop every Append that arrives. Distance, delays and an emulated sync extend the limit.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import replace
 from typing import Final, NamedTuple

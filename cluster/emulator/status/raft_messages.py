@@ -1,7 +1,5 @@
 """Words for Raft's messages, and for what a Raft node does. The rest of the record knows no protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Rates of a node (entries, syncs and bytes per second), computed from its reports of the last second."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a cluster may lose now, and who has caught up, by what its leaders report (`node.policy.readiness`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The reads of a whole cluster. Nodes count those of users, and the cluster's own load counts its own."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from cluster.emulator.status.frames import ClusterFrame

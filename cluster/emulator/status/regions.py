@@ -1,7 +1,5 @@
 """Which regions a cluster can lose now, with the nodes that are already down."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from typing import Final
 

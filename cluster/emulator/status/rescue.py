@@ -1,7 +1,5 @@
 """Chooses the nodes that can bring a lost quorum back, and the commands for them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A pure function of a text, a frame and (for `random`) a generator. `SELECTORS` is the table for the help.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What the frames say about real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Final
 

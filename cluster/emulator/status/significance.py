@@ -1,7 +1,5 @@
 """When a difference between two measurements counts. The laboratory and sweeps both decide it here."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from statistics import fmean, median_low

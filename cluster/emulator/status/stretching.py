@@ -1,7 +1,5 @@
 """Tells when nodes use a longer election timeout than the one that was set (`node.raft.election.timeouts_in_force`)."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from cluster.emulator.status.frames import ClusterFrame

@@ -1,7 +1,5 @@
 """What a sweep has measured. The supervisor runs it (`cluster.emulator.supervisor.sweeper`), and frames carry it."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Final, Literal, NamedTuple, get_args
 

@@ -5,8 +5,6 @@ not normal. Every sign has one ASCII character that replaces it where only ASCII
 columns of a replay (`cluster.emulator.status.narrator`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from signal import Signals

@@ -1,7 +1,5 @@
 """Frames as plain text: the table of `raftdeck status`. Pure; colours nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

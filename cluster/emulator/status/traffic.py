@@ -1,7 +1,5 @@
 """What the frames say about the traffic of real servers: the operations of a user's clients, and packets."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -8,8 +8,6 @@ leaves first hands over, and tells its clients to whom.
 The supervisor and the simulator's operator both use this rule.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

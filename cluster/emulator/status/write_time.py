@@ -13,8 +13,6 @@ A message also lies in a local socket while its reader is busy. So the shortest 
 the network's, and a longer one as waiting for the CPU. Only round trips are used, so hosts need no common clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Checks the arguments of the supervisor's control verbs. A wrong one raises `UsageError`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final

@@ -6,8 +6,6 @@ its supervisor and its deadline, and after a failure the socket is replaced. The
 that runs then.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

@@ -4,8 +4,6 @@ The dispatcher checks a request, selects its nodes, and waits until the previous
 passes a fault to `inject.faults`, and any other verb to the process control in `operations`. Neither calls back.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Sequence

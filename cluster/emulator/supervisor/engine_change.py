@@ -13,8 +13,6 @@ change is undone. The ledger is special, because all nodes must have the same en
 * A node that has left the ledger cannot continue it. So a change from the ledger is stored first, and never undone.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

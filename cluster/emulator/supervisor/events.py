@@ -1,7 +1,5 @@
 """The event log of a cluster: a numbered list of bounded length."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

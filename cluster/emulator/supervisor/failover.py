@@ -1,7 +1,5 @@
 """What a sweep of a timer measures: the time without a leader, and the needless elections. Both are of group 0."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """What a test that is repeated on one cluster asks of the gateways. None of it is a fault."""
 
-from __future__ import annotations
-
 import time
 
 from cluster.common.exits import OperationFailedError, UsageError

@@ -1,7 +1,5 @@
 """Starts a supervisor for `LocalCluster.launch`, and waits for its report."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`node lead`: asks the leaders to hand over until one node leads all groups, or says why it cannot."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, Final

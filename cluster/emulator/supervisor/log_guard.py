@@ -4,8 +4,6 @@ Every change of the members ends the open epochs. The next sequencer must then s
 left can never answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from cluster.common.exits import UnavailableError

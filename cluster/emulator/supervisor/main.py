@@ -21,8 +21,6 @@ cannot decode (`malformed`); `hello` returns these numbers. It publishes frames 
 `cluster.emulator.supervisor.observe.publisher`.
 """
 
-from __future__ import annotations
-
 import gc
 
 if __name__ == "__main__":

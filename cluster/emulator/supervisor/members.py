@@ -26,8 +26,6 @@ A number is never used again. So a replaced node can never vote as the one that 
 its old directory still says.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence

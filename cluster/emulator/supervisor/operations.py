@@ -6,8 +6,6 @@ operation per turn, so a slow stop does not delay the others. The faults (`injec
 operations, and `dispatch` chooses among both.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,7 +1,5 @@
 """The supervisor's side of the cluster's own load (`cluster.emulator.load.live`): its process, its totals and its audits."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

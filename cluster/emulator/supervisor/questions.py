@@ -1,7 +1,5 @@
 """Passes the questions of tools about log entries to the nodes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any, Final, get_args

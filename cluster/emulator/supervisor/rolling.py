@@ -1,7 +1,5 @@
 """The steps of a rolling restart: when one is needed, when it may begin, and which node may stop."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """Keeps a supervisor and its run directory together, although a logout or a cleaner may remove the directory."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The steps with which the supervisor's process begins: its arguments, directories, locks, output and signals."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.emulator.kind.protocol.Code`)."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Mapping, Sequence
 from pathlib import Path

@@ -9,8 +9,6 @@ The sweep lives in the supervisor. So the settings return whatever becomes of th
 every screen and recording has the same curve.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections import deque

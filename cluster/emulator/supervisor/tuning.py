@@ -10,8 +10,6 @@ Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot
 Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an earlier experiment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,7 +1,5 @@
 """Names the work that an emulated disk cannot see (docs/reference/hardware.md)."""
 
-from __future__ import annotations
-
 import sys
 
 from cluster.emulator.spec import ClusterSpec

@@ -3,8 +3,6 @@
 Nodes are asked only while the cluster acknowledges writes, so an idle cluster pays nothing.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from dataclasses import dataclass, field

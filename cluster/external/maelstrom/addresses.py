@@ -1,7 +1,5 @@
 """Checks where a guest sends its messages, for the host and for the simulator. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -6,8 +6,6 @@
 It never retries. Any node may answer, so it stays connected to all, and knows a reply by `in_reply_to` alone.
 """
 
-from __future__ import annotations
-
 import heapq
 import secrets
 import threading

@@ -3,8 +3,6 @@
 DATA/message-counts    four u64 for each node: with clients, with nodes and services, dropped, its peers
 """
 
-from __future__ import annotations
-
 import mmap
 from pathlib import Path
 from typing import Final

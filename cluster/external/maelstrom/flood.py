@@ -4,8 +4,6 @@ A guest that sends in a loop shows in its rate. Guests that multiply each other'
 the CPU, so each of them is slow, and its backlog grows instead. A single burst, as after a pause, is neither.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

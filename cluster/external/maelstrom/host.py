@@ -7,8 +7,6 @@ The host reports each mistake of its guest to the supervisor. It skips a wrong l
 if the guest cannot go on.
 """
 
-from __future__ import annotations
-
 import gc
 import selectors
 import signal

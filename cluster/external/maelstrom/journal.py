@@ -3,8 +3,6 @@
 The simulator writes one as it runs, and a run on real processes gets one from its recording. Stories read both alike.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Sequence

@@ -12,8 +12,6 @@ A guest may answer a client whose request went to another node. Clients are ther
 host that does not know a client's name sends the reply over all its client connections.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 import time

@@ -5,8 +5,6 @@ a second, and the supervisor when the host ends. On Linux, only a session that i
 from outside can escape. Elsewhere a daemon can too, if its parent exits at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

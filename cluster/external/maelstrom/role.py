@@ -3,8 +3,6 @@
 {"type": "status", "role": "leader", "term": 3, "commit": 17, "last": 20, "leader": "n0", "vote": "n0"}
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Final, Literal
 

@@ -10,8 +10,6 @@ The supervisor and the simulator both use it. It demands only what every correct
 - `voters` was a free field, and may list votes or peers. Until a program changes members, it can only excuse a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -10,8 +10,6 @@ The weak stores use their freedom on purpose, so that a node that expects too mu
 There is no I/O here, and the seed decides all chance.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections import deque

@@ -4,8 +4,6 @@ Guests expect that no message is lost unless a fault strikes, so their messages 
 Unix socket connects at once or is refused at once, and needs neither a thread nor a timer for reconnecting.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import socket

@@ -8,8 +8,6 @@ answers too early. One fsync runs at a time, and serves all `sync` requests that
 Replies keep the order of their requests. A request without `msg_id` gets a reply only if it fails.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ Guests are called n0 to n(N-1), and raftdeck numbers its nodes from 1 to N. So t
 node, all other names are equal, and no name ever means two nodes.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import accumulate
 from typing import Any, Final, Literal

@@ -6,8 +6,6 @@ and the offset tells the gateway whether its strike is still within the limit. N
 gateway delays no other. The size of the file is the proof of the fault, even after the gateway was killed.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

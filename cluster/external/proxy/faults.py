@@ -4,8 +4,6 @@ The listener applies the faults of connections. The server of an API asks `reque
 what it can do to its streams into `verbs`. The supervisor begins and ends every fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable

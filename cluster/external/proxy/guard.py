@@ -1,7 +1,5 @@
 """Decides whom a listener on loopback serves: the cluster's owner, root, and the users of the setting `open_to`."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

@@ -15,8 +15,6 @@ The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the 
 so the proxy chooses the `Shaper` of each queue itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

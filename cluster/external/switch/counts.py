@@ -4,8 +4,6 @@ for the clients and each node:   sent, received, dropped, sent_bytes, received_b
 for each of the newest faults:   its number, its strikes
 """
 
-from __future__ import annotations
-
 import mmap
 from collections.abc import Set
 from pathlib import Path

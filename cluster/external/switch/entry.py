@@ -5,8 +5,6 @@ Without a switch, real servers share a private loopback (`cluster.external.loopb
 This file is also the script behind `command_inside`, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """What the standing faults do to packets. The rules are those of raftdeck's own nodes (`node.faults.rules`). No I/O."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

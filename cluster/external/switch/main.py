@@ -5,8 +5,6 @@
 An order is `rules`, or `power NODE on|failing|off`. Each is answered with one byte when it holds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import select  # noqa: TID251 - `selectors` would cost more than passing a packet does

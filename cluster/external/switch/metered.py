@@ -4,8 +4,6 @@ Each flow has a queue of its own, and the flows take turns. A real sender's TCP 
 loses nothing there. So the queue of a TCP flow holds a whole window. Other packets are dropped when theirs is full.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Iterator

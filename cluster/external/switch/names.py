@@ -1,7 +1,5 @@
 """`RUN_DIR/switch.hosts`: what the processes in the network of a cluster see as `/etc/hosts`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from pathlib import Path

@@ -6,8 +6,6 @@
 The first ten bytes tell the receiving kernel of offloaded work. They are zero if there is none.
 """
 
-from __future__ import annotations
-
 import struct
 from socket import inet_aton
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ sends a SYN into each connection that must break. The client's kernel answers wi
 both sides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from socket import inet_aton
 

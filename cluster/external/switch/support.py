@@ -4,8 +4,6 @@ Only a trial tells. On Ubuntu, for example, `unshare` succeeds, and AppArmor ref
 of the system are read only to explain a trial that has failed.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import subprocess

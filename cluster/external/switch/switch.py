@@ -10,8 +10,6 @@ tell the peers nothing. So from its announcement on, the node's FIN, RST and ICM
 processes have ended, it gets a new namespace, which knows no connection and is silent until the node boots.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -9,8 +9,6 @@ Each kernel knows the hardware addresses of the others from the start, so no ARP
 `/sys/class/net` still lists the interfaces of the machine.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -4,8 +4,6 @@ For a cluster, the tracer leaves out caches and locks that it knows by their nam
 test the user declares those, so the tracer lists every file that is beyond its reach.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

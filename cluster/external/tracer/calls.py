@@ -3,8 +3,6 @@
 The numbers for arm64 come from the kernel's generic table, and have not run on such a machine.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

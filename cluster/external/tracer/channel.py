@@ -3,8 +3,6 @@
 Only raftdeck's own processes write them: into a private socket, or into a directory that is closed to other users.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import struct

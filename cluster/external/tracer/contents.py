@@ -5,8 +5,6 @@ has one of its versions; a sector without any reads as zeros. A stored truncatio
 lost one, the file keeps its old pages above that point, because later data goes to other blocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

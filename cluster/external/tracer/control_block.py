@@ -4,8 +4,6 @@ Each field has one writer, and is one aligned word, so neither side ever waits f
 and not in the journal, because a full disk cannot refuse a store into this file.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from enum import IntEnum

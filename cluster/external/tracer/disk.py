@@ -1,7 +1,5 @@
 """The owner's side of a watched directory: starts programs, answers the tracer's questions, and cuts the power."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -5,8 +5,6 @@ its data, and a second sync succeeds. The old data returns when the pages leave 
 writes again gets another chance, and then with all that it holds.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A change needs the earlier changes of the same entries, and the removal of a dir
 else orders them in the strict model: an entry can be stored while the name of its directory is not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 
 from cluster.external.tracer.records import NO_INODE, Inode, Note

@@ -1,7 +1,5 @@
 """Turns the faults and the emulated disk of a `FaultBoard` into answers for the tracer."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import Final

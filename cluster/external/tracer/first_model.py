@@ -4,8 +4,6 @@ A real ext4 contradicts it: here an append on ext4 leaves no zeros, a lost trunc
 all names share one order in both models. Never change what it does.
 """
 
-from __future__ import annotations
-
 from cluster.external.tracer.journal import Notes
 from cluster.external.tracer.losses import Losses, Model, Outcome, written_sectors
 from cluster.external.tracer.records import SECTOR, Inode, Note, Operation, Stored

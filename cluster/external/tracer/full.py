@@ -4,8 +4,6 @@ A fault `full` on the board has the free space. An operation takes and frees byt
 What the program frees, it can use again, and all space returns when the fault ends.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 import threading

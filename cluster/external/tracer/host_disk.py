@@ -6,8 +6,6 @@ chooses the moment and ends itself. The journal outlives it, and a thread of the
 synced, so a cut works in the same way on a node that is frozen or too busy to answer.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections import Counter

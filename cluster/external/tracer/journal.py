@@ -4,8 +4,6 @@ The side directory holds the file `journal`, the control block, and in `removed/
 change is durable. Nothing here is synced: like a page cache, it has no meaning after the machine has restarted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """What a power cut has lost, as a value (`Outcome`) and as a table (`Losses`). It performs no I/O."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence, Set
 from typing import Literal, NamedTuple

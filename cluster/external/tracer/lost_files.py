@@ -1,7 +1,5 @@
 """Names the files that a power cut has changed, each with the operation that no sync had stored."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -12,8 +12,6 @@ threads go on storing meanwhile. A page that changes while it is read may be a m
 becomes the old data of a note: its next store survives every cut.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import re

@@ -4,8 +4,6 @@ A file is recognised by its path or by its inode, because it may have a second n
 that the kernel will refuse anyway (a closed descriptor, a missing directory, a bad address) is no operation.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -13,8 +13,6 @@ other has lost the length after a rename over a file whose space was reserved wi
 model has the second.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from cluster.external.tracer import contents, first_model

@@ -9,8 +9,6 @@ are known by their names, unless the owner wants `all_files`.
 On request it also lists all *uses* of what other programs could share: outside files and names, ports and named sockets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Power cuts: on the watched directory itself, or on a copy. Any process can make them from the journal."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,7 +1,5 @@
 """Linux's ptrace, as far as the tracer needs it. Every function raises `ProcessLookupError` for a killed thread."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

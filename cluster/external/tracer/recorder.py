@@ -4,8 +4,6 @@ A note holds whole sectors, and changes run one at a time. So undoing a note res
 really existed, and that includes all which was synced before, also stores through a mapping.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

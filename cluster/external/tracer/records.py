@@ -1,7 +1,5 @@
 """The values that the tracer writes into its journal, and exchanges with its owner."""
 
-from __future__ import annotations
-
 import os
 from typing import Final, Literal
 

@@ -8,8 +8,6 @@ gaps. The clock ticks only every few milliseconds, and a store into a mapping ma
 can hide a change, the contents are compared.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import mmap

@@ -1,7 +1,5 @@
 """Makes a short write: the kernel gets a smaller count, and the program gets its arguments back afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -7,8 +7,6 @@ So this disk is more lenient than a real one in three cases. A removed file free
 open. A file with reserved blocks may use them for its holes. `splice` and stores through `mmap` never fail.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Lets `statfs`, and so `statvfs` and `df`, show the free space of a full disk."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.external.tracer import ptrace

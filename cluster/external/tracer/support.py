@@ -1,7 +1,5 @@
 """Tells whether this system lets raftdeck watch a program's disk. It is cheap to import on any system."""
 
-from __future__ import annotations
-
 import tempfile
 from functools import cache
 from pathlib import Path

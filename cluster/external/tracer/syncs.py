@@ -5,8 +5,6 @@ journal: all of it for a directory, and for a file up to the last change of its 
 creation and its lengths count as such changes.
 """
 
-from __future__ import annotations
-
 from cluster.external.tracer import first_model
 from cluster.external.tracer.journal import Notes
 from cluster.external.tracer.records import NO_INODE, Inode, Operation, Stored

@@ -11,8 +11,6 @@ fills up at a new name, it has no free inode either. What the program frees afte
 All space returns after `Target.refusals` calls have failed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, Literal, NamedTuple
 

@@ -12,8 +12,6 @@ A program can notice the tracer. A signal never makes a disk call fail with EINT
 `epoll_wait`, as under strace. A removed file that is not empty keeps one link until its removal is durable.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

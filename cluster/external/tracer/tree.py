@@ -1,7 +1,5 @@
 """Looks at, copies and removes directories that a foreign program has made. No symbolic link is followed."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -1,7 +1,5 @@
 """Applies notes to files and names. Nothing else may use the directory meanwhile."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

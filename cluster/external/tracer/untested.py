@@ -1,7 +1,5 @@
 """Why a change counts as stored although no sync has covered it. A missing sync for such a change is not found."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ The user gets the files that the command line names (see `outputs`), and is told
 Where a mirror would break the program or cost too much, the program runs in the user's directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -5,8 +5,6 @@ next run must not see the second. So a delivered file carries a mark in the last
 an edit or a move makes invalid. A later mirror has the user's own version in its place, or nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -9,8 +9,6 @@ directory. Only the name of a program, or of an interpreter's script, gets an ab
 as it is, because the command may write to it: `gzip notes.py` must not reach the user's own file.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

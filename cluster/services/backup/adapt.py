@@ -1,7 +1,5 @@
 """Fits the logs and raftdeck's own keys to a new cluster: its id, its nodes, and the records that it gets."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from urllib.parse import unquote

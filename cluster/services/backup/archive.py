@@ -17,8 +17,6 @@ everything in the manifest is there, and all checksums match.
 A new file gets its name when it is complete, was read back, and is durable.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import tarfile

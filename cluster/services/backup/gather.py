@@ -1,7 +1,5 @@
 """Gathers the logs and the archive that agree with one state of group 0, for a backup or a recovery."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field

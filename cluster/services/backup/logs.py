@@ -1,7 +1,5 @@
 """The distributed logs and their archive, as a backup or a recovery passes them to a new cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Literal

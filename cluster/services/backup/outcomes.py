@@ -4,8 +4,6 @@ The decision also commits the offsets of consumer groups. So a transaction that 
 of group 0 is aborted, although its commit markers were found: its input will be processed again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

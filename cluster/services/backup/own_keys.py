@@ -1,7 +1,5 @@
 """Reads and changes raftdeck's own keys in a snapshot of group 0, without loading the other keys."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator, Iterator, Mapping
 from itertools import chain

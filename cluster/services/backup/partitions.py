@@ -4,8 +4,6 @@ This is `node.dlog.recovery` without nodes. The partition ends at its first hole
 later offsets were released. Such a hole is lost data: it stays, so that no offset is used twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the Raft groups of a node from its snapshots and its log, without the node."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

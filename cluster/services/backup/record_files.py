@@ -1,7 +1,5 @@
 """Reads and writes `nI/dlog` without its node. `node.dlog.storage` describes the layout."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -15,8 +15,6 @@ The index goes on from the old log, because sessions without a nonce are named b
 The directory is made beside its place, as `.NAME.PID.tmp`, and renamed when it is complete and durable.
 """
 
-from __future__ import annotations
-
 import secrets
 import shutil
 from collections.abc import Iterator, Sequence

@@ -17,8 +17,6 @@ the outcomes of transactions and the list of the archive. The order of the steps
 4. Read the record files of all nodes, also of stopped ones. They end at or after every offset in group 0.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Chooses the files of the archive that a new cluster gets. It builds their full-text indexes again."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing

@@ -16,8 +16,6 @@ a second leader. With the new cluster's id, no node talks to them. The old direc
 was: what is lost may still be found there, or on the disks of the lost nodes.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

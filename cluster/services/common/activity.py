@@ -1,7 +1,5 @@
 """Tells a test when a gateway has requests, so that it knows which faults they met (`cluster.common.files.arrivals`)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

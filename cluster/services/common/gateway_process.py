@@ -9,8 +9,6 @@ A gateway serves one node. It has no clean end: the supervisor kills it when its
 is frozen (`cluster.emulator.supervisor.children.gateways`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

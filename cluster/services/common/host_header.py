@@ -4,8 +4,6 @@ A web page can point its own domain at 127.0.0.1 and then read such a port (DNS 
 that DNS resolves a name to this machine. A name is accepted if no stranger can own it.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ A member of etcd forwards its writes to the leader in order, and a broker of Kaf
 write can be overtaken by reads, and by the writes of other nodes, but not by a later write of its own node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 

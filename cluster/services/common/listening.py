@@ -3,8 +3,6 @@
 Unlike the gateways of etcd and Kafka, it does not share the fate of a node. It asks whichever nodes are alive.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import sys

@@ -1,7 +1,5 @@
 """etcd's quota, and what its alarm CORRUPT blocks. The node itself refuses puts and new leases under any alarm."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.client.types import LOCAL

@@ -4,8 +4,6 @@ A transport looks up a `Method`, makes a `Call` and awaits `Calls.run`. That che
 service sees a request, runs the handler, and turns every error into a `CallError` with etcd's code and words.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -5,8 +5,6 @@ its lease in hexadecimal, and the oldest key below NAME/ wins. So they share the
 package `concurrency` and `Store.lock`. A contender watches only the key that is directly ahead of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any, Final

@@ -5,8 +5,6 @@ lost a reply stays silent. `lose-reply` and `fail-after` strike only when the re
 request that failed or was never applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -9,8 +9,6 @@ etcd's member (etcdserver/v3_server.go) has three ways, and each has its own err
   for a leader that is only silent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

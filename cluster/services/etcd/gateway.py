@@ -1,7 +1,5 @@
 """Runs one gateway of etcd's API (`cluster.services.common.gateway_process`). It keeps no state that matters."""
 
-from __future__ import annotations
-
 import gc
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The health checks of a member: those behind /health, /livez and /readyz, and gRPC's health service."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 The node leaves the keys out of ranges and transactions, because it counts and limits them. The gateway does the rest.
 """
 
-from __future__ import annotations
-
 from grpc import StatusCode
 from msgspec.structs import astuple, replace
 

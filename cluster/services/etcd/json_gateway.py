@@ -4,8 +4,6 @@ The shapes are those of grpc-gateway 2, which etcd 3.6 uses. Bytes are base64, 6
 fields with their default value are left out. A stream is a sequence of JSON objects in each direction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import json

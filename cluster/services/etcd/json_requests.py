@@ -4,8 +4,6 @@ By itself, protobuf's `json_format` would ignore an unknown name of an enumerati
 takes 30.0, "+30" or " 30" for an integer, which a gateway refuses.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """The limits of an etcd with its default flags. `--no-strict` lifts those in bytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The client that a gateway has of its own services, for health checks, locks and elections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -5,8 +5,6 @@ relays a write to the leader, and acknowledges it when it has applied it. So a g
 whose process, disk and links are in the same state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar

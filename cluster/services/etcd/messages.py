@@ -1,7 +1,5 @@
 """Translates between etcd's protobuf messages and `node.kv.model`. A dictionary stands for an inner message."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from grpc import StatusCode

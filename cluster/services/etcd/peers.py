@@ -1,7 +1,5 @@
 """Since when a member has been connected to each of the others, and the changes of members that etcd allows then."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.frames import ClusterFrame

@@ -1,7 +1,5 @@
 """The messages and services that etcd serves and aetcd lacks: Lock, Election and gRPC's health service."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

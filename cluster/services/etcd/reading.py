@@ -1,7 +1,5 @@
 """Answers a transaction that only reads, without the log: all its ranges are read at one revision."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The server behind one etcd gateway: gRPC and HTTP/1.1, behind one listener (ADR 30)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

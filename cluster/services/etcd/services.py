@@ -1,7 +1,5 @@
 """etcd's services for one gateway. The methods have the names of rpc.proto, and `calls` calls them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

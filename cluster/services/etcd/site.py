@@ -3,8 +3,6 @@
 aiohttp is imported at the start, because an import at the first HTTP request made clients time out on a busy machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

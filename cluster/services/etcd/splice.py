@@ -1,7 +1,5 @@
 """Two protocols on one port. grpcio cannot be given a connection, so HTTP/2 is copied to its own socket."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -13,8 +13,6 @@ revision. A watch that is behind gets 1,000 revisions in one, however large, and
 of the store, even if more events follow. A request for the progress that cannot be answered at once is dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -5,8 +5,6 @@ unread. So if all slots are taken, a newcomer gets that of an unread stream. The
 because the older ones did not fill the port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final, Protocol

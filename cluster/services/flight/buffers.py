@@ -3,8 +3,6 @@
 A slice or a filter of views and dictionaries keeps the text of all other rows, and Arrow's IPC format sends it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The status and the text with which a call fails. It needs no gRPC, so that a query's process can use it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pyarrow as pa

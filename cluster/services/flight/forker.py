@@ -12,8 +12,6 @@ exchange frames over that pair:
 It must never run a query itself, because the engine's threads do not survive a fork.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

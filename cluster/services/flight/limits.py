@@ -1,7 +1,5 @@
 """What one call, one client and all clients may take from the Flight port. A client is one connection."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from node.limits import KIB, MIB

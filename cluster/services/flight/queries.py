@@ -4,8 +4,6 @@ Nothing less stops the engine: a join can compute for hours without looking at i
 overflows the native stack, and most of its allocations are not counted in its pool of memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

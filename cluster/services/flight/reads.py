@@ -1,7 +1,5 @@
 """What a ticket asks for, and the records of a log as Arrow's batches. One step of the log is in memory at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from pathlib import Path
 from typing import Annotated, Final

@@ -5,8 +5,6 @@
 grpcio serves the port, because pyarrow's own server cannot limit the size of a request (ADR 45).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -3,8 +3,6 @@
 It is a protocol buffer with two fields of bytes: the header of one message of Arrow's IPC format, and its body.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Answers one query, in a process that the server can kill at any moment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent import futures
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Compares the answers of a gateway with the table of Kafka's errors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import Final

@@ -14,8 +14,6 @@ log then tells how many records were lost (`cluster.common.files.early_acks`).
 All of this runs on the thread of the session.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import deque
 from dataclasses import dataclass

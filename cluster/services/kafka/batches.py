@@ -8,8 +8,6 @@
 Numbers and sizes in a record are zigzag varints.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Which brokers exist, and which of them coordinates a group or a transactional id."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

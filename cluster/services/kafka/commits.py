@@ -1,7 +1,5 @@
 """The requests about the committed offsets of groups."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Collection
 from functools import partial

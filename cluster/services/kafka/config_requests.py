@@ -1,7 +1,5 @@
 """DescribeConfigs, AlterConfigs and IncrementalAlterConfigs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final

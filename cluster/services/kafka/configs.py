@@ -1,7 +1,5 @@
 """The configs of a topic: Kafka's names, defaults and limits, and what they change in a log."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

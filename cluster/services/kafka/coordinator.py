@@ -4,8 +4,6 @@ A group with members has a thread, which sleeps until the next session can end. 
 `GroupConsumer` and the dashboard of Kafka's clients. One more thread waits for forced rebalances.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

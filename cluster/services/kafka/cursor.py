@@ -4,8 +4,6 @@ A batch of the log becomes one batch of Kafka. Markers and, with `read_committed
 So a consumer needs no list of aborted transactions. A control batch moves it past such offsets at the end.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator

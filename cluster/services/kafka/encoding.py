@@ -3,8 +3,6 @@
 The builder of `kafka-python` costs about a third more CPU time, and this is most of the work of a fetch.
 """
 
-from __future__ import annotations
-
 import gzip
 import struct
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The response to a Kafka request that `client fail` has hit: the error stands wherever a broker puts it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any, Final

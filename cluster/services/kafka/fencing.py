@@ -13,8 +13,6 @@ So no other broker has written for this name between the arrival of a request an
 `/dlog/tenures/silences/G` has the seconds that each member of the group G has been silent since its coordinator moved.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each pass asks the node for the ends of all partitions, and takes the records be
 `min_bytes`, the fetch sleeps until the node reports a change. There are no fetch sessions; clients accept that.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
 from concurrent.futures import FIRST_COMPLETED, Future, wait

@@ -1,7 +1,5 @@
 """The requests about the members of consumer groups, and those that list, describe and delete groups."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from functools import partial

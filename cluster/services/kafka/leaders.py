@@ -8,8 +8,6 @@ The log releases a batch once a majority has it. Kafka waits for all replicas in
 watermark back while one of them is silent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from concurrent.futures import Future
 from typing import Final

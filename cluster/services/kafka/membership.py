@@ -14,8 +14,6 @@ As in Kafka, the next coordinator gives each member a new session. But coordinat
 gets no further one until it has sent a request (`Group.silences`). Otherwise a dead member could stay for ever.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

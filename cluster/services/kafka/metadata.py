@@ -4,8 +4,6 @@ Leaders and replicas follow from the brokers' sessions. The leader epoch of a pa
 so a broker asks one sequencer for each group. It asks the last one first, and keeps the last term if nobody answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """ListOffsets and OffsetForLeaderEpoch. Only the leader of a partition answers them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator

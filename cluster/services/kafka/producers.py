@@ -1,7 +1,5 @@
 """The requests that show transactions and producers to an administrator (KIP-664)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -17,8 +17,6 @@ one has its offset. It does not wait for the last one's quorum, because then the
 send in turns. With `acks=1` or `acks=0`, the response does not wait for the quorum either: see `backlog`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Names the leader in a refusal of Produce or Fetch, so that the client need not wait for Metadata (KIP-951)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.common.files.endpoints import HOST

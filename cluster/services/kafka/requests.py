@@ -17,8 +17,6 @@ These responses differ from Kafka's, besides those in docs/reference/kafka-api.m
 - A log from `raftdeck dlog create --compact` has no segments until a Kafka client changes one of its compaction configs.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable

@@ -5,8 +5,6 @@ Only Produce is read ahead, so that a producer does not wait for each sync in tu
 needs no thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

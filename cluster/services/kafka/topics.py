@@ -1,7 +1,5 @@
 """Topics are logs: a broker's copy of the catalog, and the requests that create, grow, trim and delete topics."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 import uuid

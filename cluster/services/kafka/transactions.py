@@ -1,7 +1,5 @@
 """The requests of transactional producers. `cluster.client.dlog.transactions` does the work."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Kafka's messages, by `kafka-python`; and the error codes for our errors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 

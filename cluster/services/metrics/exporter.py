@@ -11,8 +11,6 @@ etcd's alerts count members with `up`, which Prometheus itself sets for each tar
 is a target, and why the page of a dead node fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

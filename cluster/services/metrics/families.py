@@ -4,8 +4,6 @@ The metrics of a node come from `node.status.metrics.CATALOGUE`. This file adds 
 as health and quorum. A node that is dead, frozen or silent has only those: its last status proves nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain

@@ -1,7 +1,5 @@
 """The routes and error codes of Confluent's schema registry, without HTTP. Every request reads the present state."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

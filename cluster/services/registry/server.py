@@ -3,8 +3,6 @@
 python -P -m cluster.services.registry.server RUN_DIR SUPERVISOR_PID
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

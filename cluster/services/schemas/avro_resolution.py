@@ -3,8 +3,6 @@
 See "Schema Resolution" in Avro's specification.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.services.schemas.avro_types import Type, strings_in

@@ -9,8 +9,6 @@ names a type without a namespace, and a record without one can be used within it
 A reference may come before its definition. It is stored as `"NAME"` after the definition, which every library can read.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -11,8 +11,6 @@ Releases up to 0.5 know only the first kind of key, and number the versions by c
 version stays until its whole subject is removed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

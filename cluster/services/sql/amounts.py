@@ -1,7 +1,5 @@
 """Writes the SQL that reads every number of a column of text, such as `$9` and `$1,250`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ The archiver may be frozen between any two steps, while the settings change. So 
 group 0 that compares them. It reads only below a committed checkpoint, where no offset is ever used again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path

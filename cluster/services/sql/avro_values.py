@@ -7,8 +7,6 @@ A decoded row has JSON in `value`, and its original bytes in `_value`. No other 
 search treat it like any JSON record, and a segment stays readable if its schema is deleted.
 """
 
-from __future__ import annotations
-
 import base64
 import importlib.util
 import io

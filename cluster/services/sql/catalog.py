@@ -13,8 +13,6 @@ Format 2 added the column `_unread` to the files. The archiver rewrites a file t
 a segment begins with a gap, the START in its file's name is the offset after that gap.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Sequence

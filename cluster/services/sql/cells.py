@@ -4,8 +4,6 @@ A column gets a type only if every cell has exactly one meaning in it. Otherwise
 looks like numbers or dates, `csv_doubts` gives it a second reading.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache

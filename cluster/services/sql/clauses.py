@@ -7,8 +7,6 @@
 sqlglot only finds the tokens (ADR 28). The rest of the query stays as it was written.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The second reading of a CSV column that is text, but has numbers or dates. See `doubts`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The first pass stores the cells as text and learns the types. The second one con
 than one batch. `csv.Sniffer` is misled by titles and decimal commas, so `csv.reader` tries each separator.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import Counter

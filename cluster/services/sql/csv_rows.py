@@ -1,7 +1,5 @@
 """Splits the text of a CSV file into rows, and finds the quotes that may not be meant as quotes."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterable, Iterator
 from pathlib import Path

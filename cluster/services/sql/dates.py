@@ -1,7 +1,5 @@
 """Recognises dates that are not written as in ISO 8601. They stay text, so a query must not sort them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

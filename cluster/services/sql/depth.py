@@ -8,8 +8,6 @@ With the default stacks, DataFusion 55 survives 6,400 operators, 800 joins or 40
 twice as many. The weights below put the limit under each of these.
 """
 
-from __future__ import annotations
-
 from itertools import accumulate
 from typing import Final
 

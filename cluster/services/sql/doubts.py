@@ -5,8 +5,6 @@ numbers, it has no value for `pending`. The copy of the file has both, and a que
 need. With the numbers, it fails if it reads the cell of `pending`, and only then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Reads the fields of JSON records and chooses their types, for tables, views and files alike."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -4,8 +4,6 @@ A *figure* is a cell that looks like a number or a date, and a *word* is any oth
 figures have another order as text than as values, or if their values are uncertain. The share of words is irrelevant.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Files as tables. The engine reads CSV and JSON lines from clean temporary copies."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

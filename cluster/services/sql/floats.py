@@ -9,8 +9,6 @@ So no such float reaches a comparison. The columns of tables, and the results of
     nanvl(x + 0.0, NaN)
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

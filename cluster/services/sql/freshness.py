@@ -5,8 +5,6 @@ any row, so the rows are at least as new as the state that was judged. A view in
 the views that it reads.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The offsets that an archive lacks, because they were trimmed or lost before it had them. It needs no Arrow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from cluster.services.sql.catalog import Gap, Segment, Table

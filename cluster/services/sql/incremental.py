@@ -7,8 +7,6 @@ DataFusion plans the query, and evaluates every expression, so a view means what
 A query without GROUP BY and aggregates stores nothing, because each row has its own result.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property

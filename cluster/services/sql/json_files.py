@@ -1,7 +1,5 @@
 """Copies JSON lines and arrays into one file of lines, in which each field has one type."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

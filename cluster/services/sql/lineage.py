@@ -4,8 +4,6 @@ A column of text may hold numbers or dates. Showing it is always right, but sort
 to know the uses. A use that this module does not know counts as `Usage.VALUE`, which is the strictest one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import defaultdict

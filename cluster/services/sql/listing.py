@@ -4,8 +4,6 @@ A table has one format. A directory with further data is refused, because the an
 files that `--output` saved from a query of the directory's CSV or JSON files are no such data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

@@ -5,8 +5,6 @@
 With `up --archive`, the supervisor starts it, and starts it again if it ends. It keeps no state that matters.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ Segments and the states of views store the problems of `fields.typed` as sentenc
 the stored cell differs from the record. A query fails when it reads such a cell, and only then.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re

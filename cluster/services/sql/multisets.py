@@ -3,8 +3,6 @@
 Each side numbers its equal rows. That makes all its rows distinct, so the plain operation gives the right ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import datafusion

@@ -12,8 +12,6 @@ That needs the type of each operand after coercion, which only the engine knows.
 run, in which each operand passes its type to a function of ours. The optimizer calls it when it folds constants.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import defaultdict

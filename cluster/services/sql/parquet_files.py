@@ -1,7 +1,5 @@
 """Reads Parquet files as one table, even if their types differ. The engine converts values as it reads them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterator

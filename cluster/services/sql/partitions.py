@@ -11,8 +11,6 @@ A key such as `dt=20260203` can be an integer or a date, so its uses in the quer
 A key that is also a column of the Parquet files, as Polars writes it, is read from the files.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Plans a query over files: opens those that it names, and gives the keys of their directories a type."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import defaultdict

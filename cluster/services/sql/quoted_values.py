@@ -1,7 +1,5 @@
 """Recognises the JSON strings that are numbers, local dates or times, in files and in logs. As text, they sort wrongly."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Starts a planned query, around the places where DataFusion 56 would give a wrong result."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Rewrites the SQL that DataFusion 56 accepts but answers wrongly, or refuses it. No query runs here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from itertools import pairwise

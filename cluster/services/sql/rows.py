@@ -4,8 +4,6 @@ A field that is missing is NULL. `value` always has the whole record. The hidden
 differ from their fields, so that `misfits` can refuse to read them, also after they have moved into segments.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -5,8 +5,6 @@ So this module is the only place that makes a client, and only when the user has
 No address with a scheme may reach pyarrow or Polars, which would make clients of their own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """Asks the engine for the columns of a table or a subquery, at its place in a query. No query runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import datafusion

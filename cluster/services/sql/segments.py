@@ -4,8 +4,6 @@ A row group has the lowest and highest value of each column, and the page index 
 rows. That is the sparse index, for offsets and for times.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import re

@@ -4,8 +4,6 @@ DataFusion 56 takes the shared column from one of the tables, so it is NULL wher
 must come from the side whose rows the join keeps. `*` has it at its place in the left table, as in DuckDB.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The archiver lists a segment before the nodes trim its records. So a reader that
 has to look at the list again. It then has each record exactly once.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left
 from collections import defaultdict

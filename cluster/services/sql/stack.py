@@ -4,8 +4,6 @@ It adds stack as it descends into an expression, but not while it compares two o
 5,000 conditions overflows the usual 8 MiB, which ends the process.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

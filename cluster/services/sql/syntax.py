@@ -1,7 +1,5 @@
 """The tokens of a query, as DataFusion reads them. sqlglot finds the tokens (ADR 28)."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

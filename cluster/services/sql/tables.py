@@ -1,7 +1,5 @@
 """Changes how a log is archived."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ event    what the dashboard lists
 span     a part of a trace: the phases of a failover of this log, and the round trips of a probe
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time

@@ -4,8 +4,6 @@ Only the user knows whether such a row is data. So it stays in the table, and a 
 refused until a condition leaves it out, or the query compares its label.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import sys

@@ -3,8 +3,6 @@
 The SQL that sqlglot writes may mean something else to DataFusion. So we only edit the text of the user's query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import dropwhile, pairwise

@@ -1,7 +1,5 @@
 """Reads the text of a table's file, which may be compressed: `prices.csv.gz`."""
 
-from __future__ import annotations
-
 import lzma
 from collections.abc import Generator
 from pathlib import Path

@@ -4,8 +4,6 @@ Times, dates and decimals are JSON strings, and so are NaN and the infinities. A
 is a time or a date that no text can hold, such as one after the year 9999.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from typing import Any

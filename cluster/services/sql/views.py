@@ -4,8 +4,6 @@ One transaction writes the new results to the log NAME, and the operator's state
 NAME.state. So after any crash, each result is there exactly once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from pathlib import Path

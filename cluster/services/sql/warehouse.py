@@ -4,8 +4,6 @@ with Warehouse(cluster) as warehouse:
     print(warehouse.sql("SELECT key, count(*) FROM orders GROUP BY key"))
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

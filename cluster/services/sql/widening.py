@@ -4,8 +4,6 @@
 results of the earlier records would be wrong.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sqlglot import exp

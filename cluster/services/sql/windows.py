@@ -4,8 +4,6 @@ Time is the time of the records. The *watermark* is the promise that no older re
 leaves when the watermark has passed it, and never changes. The caller keeps late records away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Plays several runs at once, each in a process of its own (`--jobs`)."""
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """What a kind of node gives to the packages of a test (`cluster.emulator.kind.protocol.Code.profile`)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from cluster.emulator.kind.names import load_profile

@@ -1,7 +1,5 @@
 """Runs a planned test on real processes, from the start of its cluster to its verdict."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Turns what a check cannot explain into a finding that names the operations and their times."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Final

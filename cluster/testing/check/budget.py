@@ -10,8 +10,6 @@ The search also calls the budget itself. It knows how much memory its next step 
 may use it without `enforced`.
 """
 
-from __future__ import annotations
-
 import gc
 import signal
 from collections.abc import Callable, Iterator

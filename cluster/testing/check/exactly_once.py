@@ -5,8 +5,6 @@ acknowledged operation has exactly one effect, a refused one has none, and one o
 has at most one. An effect without an operation is a failure too. O(n).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass

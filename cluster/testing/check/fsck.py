@@ -21,8 +21,6 @@ failure. The commit index is not on the disk, so entries beyond the last release
 checked for it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from contextlib import closing

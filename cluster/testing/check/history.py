@@ -9,8 +9,6 @@ Real time is the order of the events, not their clock time, because two events c
 clock time. The place of an event in that order is its *rank*.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field

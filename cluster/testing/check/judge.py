@@ -1,7 +1,5 @@
 """The table behind `raftdeck check --model`: which function checks which data type."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final

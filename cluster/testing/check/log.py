@@ -1,7 +1,5 @@
 """Judges a distributed log by what its producers and consumers saw. Every record must have its own value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice

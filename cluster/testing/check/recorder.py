@@ -13,8 +13,6 @@ invocation is recorded before the request is sent and a completion after the ans
 recorded interval always contains the real one.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import threading

@@ -4,8 +4,6 @@ State machines are deterministic, so they are equal after the same log up to the
 figure 3, state machine safety). Replicas at different positions cannot be compared: unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

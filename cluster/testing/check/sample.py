@@ -4,8 +4,6 @@ It simulates one object and several processes. Each operation takes effect at on
 its invocation and its completion.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Hashable, Iterator

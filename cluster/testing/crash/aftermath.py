@@ -7,8 +7,6 @@ without the cut, and the state fails only if it is rejected twice. If the check 
 final state, it cannot evaluate the cuts of that run, and a rejected state leaves the verdict open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace

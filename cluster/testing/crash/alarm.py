@@ -3,8 +3,6 @@
 Its handler often raises `TimeoutError`. That is an `OSError`, so any code that tolerates a failed call would swallow it.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Explains a failure after a full disk or an error: what failed, what the program did then, and what helps. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from enum import Enum
 from typing import Any, Final

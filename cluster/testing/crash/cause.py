@@ -1,7 +1,5 @@
 """Explains a failure: what reached the disk, what did not, and which sync is missing. Pure."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections import Counter

@@ -5,8 +5,6 @@ are then exit codes, unless it runs no process and returns another number for th
 or an array of truth values raises TypeError.
 """
 
-from __future__ import annotations
-
 import inspect
 import resource
 import shlex

@@ -1,7 +1,5 @@
 """What the files of a directory hold, in the form that the default rule compares. Names play no part in it."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """What the parts of one crash test share."""
 
-from __future__ import annotations
-
 import glob
 import math
 import shlex

@@ -7,8 +7,6 @@ It is also `unknown` if the program changes nothing, if it fails without a fault
 of the cuts, or if any cut was left out.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterator

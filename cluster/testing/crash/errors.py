@@ -4,8 +4,6 @@ The program may report the error and exit. It may not destroy what was there, re
 in which no call failed is no evidence. A failure counts only if the check repeats it, and an undisturbed run passes.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections import Counter, deque

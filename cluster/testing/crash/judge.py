@@ -1,7 +1,5 @@
 """Learns from undisturbed runs what is right, and judges a run with a fault: by the user's check, or by `rule`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 from pathlib import Path

@@ -7,8 +7,6 @@ A file on which the undisturbed runs agree must have that content. Any other may
 show that it is *whole*. After a power cut, it must be as that run left it. After a failed call, see `fully_written`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

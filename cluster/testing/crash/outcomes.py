@@ -1,7 +1,5 @@
 """Proposes what a power cut does to the unsynced changes, and smaller versions of an outcome. Pure."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

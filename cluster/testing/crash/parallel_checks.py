@@ -10,8 +10,6 @@ Checks that disturb each other could accuse a right program, or pass a wrong one
   stops the workers and discards their passes too.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Container, Sequence

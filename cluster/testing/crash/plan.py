@@ -1,7 +1,5 @@
 """What a crash test runs, and its limits."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Starts the program under the tracer, in the same way for every fault."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ step with the most cuts gives up its highest rank. All cuts of a short program s
 and an even sample of each common kind.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import os

@@ -3,8 +3,6 @@
 A pipe is read only as fast as a run takes it, because its end may never come.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -8,8 +8,6 @@ a log is rotated. That content must be whole somewhere. Any other copy may be an
 A state that keeps the rule, but may have lost data in a way that only the user can judge, leaves a doubt.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path

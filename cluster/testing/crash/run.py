@@ -1,7 +1,5 @@
 """One crash test, from the setup to the report."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex

@@ -5,8 +5,6 @@ own files when those of the test are lost. The keeper of `raftdeck run` starts t
 check survives into the next, and the directory disappears even if raftdeck is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -5,8 +5,6 @@ and so do the cuts of one kind, each with one outcome at a time. So a rare step 
 leaves an even sample of the common ones. A failure counts only if it repeats, while a state without a cut passes in between.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import closing

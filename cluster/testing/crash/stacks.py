@@ -1,7 +1,5 @@
 """Finds the error in a command's output. Most languages print it first, and their stack after it. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds what a cut has left in a scratch directory, and tells equal states apart."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -5,8 +5,6 @@ operation does to which file, together with the same for the operation before it
 a sync is usual, is a kind of its own. Names that differ only in numbers or random letters count as one.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter, deque

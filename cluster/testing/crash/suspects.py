@@ -4,8 +4,6 @@ Each file of a failed run is put alone into states that have passed. If they all
 file is not the cause.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Container, Mapping

@@ -1,7 +1,5 @@
 """Runs the program many times, each time on a fresh copy of what the setup has made, and with at most one fault."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

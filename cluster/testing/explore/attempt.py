@@ -1,7 +1,5 @@
 """One run of the test, as far as the exploration must remember it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The block of one run: injects the run's fault, records the requests, and lets the cluster recover."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """`raftdeck run --explore`: the block is a user's command, between a setup and a check."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

@@ -10,8 +10,6 @@ exploration.conclude()
 `schedule` chooses each run from the earlier ones, `block` carries it out, and `verdict` sums all of them up.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Callable, Collection, Iterator

@@ -7,8 +7,6 @@ an overload, a quota or a wrong request are left out, and so are those that diff
 Within each `Cost`, the rows are tried in their order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from enum import IntEnum

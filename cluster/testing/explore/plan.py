@@ -4,8 +4,6 @@ Only two things are *folded*, that is, left out and counted: polls, whose number
 faults at the repetitions of a request.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence

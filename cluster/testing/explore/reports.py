@@ -1,7 +1,5 @@
 """Keeps the reports that an exploration needs: that of the first run, or one for each cause of a failure."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Decides from the runs so far which one follows. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass

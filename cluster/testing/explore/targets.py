@@ -7,8 +7,6 @@ Requests are of one *kind* if they have the same method, access and *pattern*. T
 each part that differs between the runs. Many patterns that differ only in a number are one, too.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

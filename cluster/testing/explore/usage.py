@@ -1,7 +1,5 @@
 """What a program has open at one moment, as far as its requests show that. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Self
 

@@ -1,7 +1,5 @@
 """Turns the runs of an exploration into its verdict, and into the lists of its report. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tells a fault of `explore` in words, and as a line of Python. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Each key is written once, so its version must be 1 at the end.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

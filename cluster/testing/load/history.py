@@ -5,8 +5,6 @@ values have the same ones once in 10^19. Each run has its own prefix for keys. S
 to them, and every register begins as nil.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

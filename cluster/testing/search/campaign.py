@@ -1,7 +1,5 @@
 """The loop of a search: draw a run, play it, and learn from it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path

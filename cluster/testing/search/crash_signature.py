@@ -1,7 +1,5 @@
 """Finds the line with which a node has crashed. Its exit code alone would make all crashes one failure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Each try of a goal counts once, and once more if it took effect. So untried goal
 missed, and a goal that cannot be reached takes only a part of the time.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import cycle, islice

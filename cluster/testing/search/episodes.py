@@ -1,7 +1,5 @@
 """The steps of one fault. An episode prepares its victim, injects the fault, and waits for acknowledged writes. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Container
 from typing import Final

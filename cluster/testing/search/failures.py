@@ -1,7 +1,5 @@
 """Groups failed runs by their symptom, and decides which ingredient a search goes on without. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

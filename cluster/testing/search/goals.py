@@ -3,8 +3,6 @@
 A goal is a kind of fault with a victim, or a pair of ingredients. Crash points keep their own counts (`points`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """What a run is made of, under the names that the report and `State.excluded` use. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Final, NamedTuple
 

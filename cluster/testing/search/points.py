@@ -1,7 +1,5 @@
 """Collects the crash points that a run has seen, and orders them for the next crashes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Makes the end of a run one step: it is stored whole, and only then told."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Callable, Iterator

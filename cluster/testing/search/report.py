@@ -1,7 +1,5 @@
 """The result of a search as text, as JSON and as JUnit XML. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Plays the runs of one search in its directory, and keeps its time."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """What a search can draw for some nodes. The planner decides what fits, as it does for every scenario."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a search knows. It is stored after each run, so that an interrupted search can continue."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

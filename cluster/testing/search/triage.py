@@ -1,7 +1,5 @@
 """What a search does with a run that has not passed: repeat it, leave out its cause, and shrink it at the end."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Sequence

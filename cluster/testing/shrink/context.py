@@ -1,7 +1,5 @@
 """What a bug report tells about the failed run: who led when, and what the nodes logged. The caller redacts it."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import deque

@@ -6,8 +6,6 @@ versions.json    as in a bundle, the system under test, and the libraries of a u
 server/, client/, node/, workload/   the user's files, unchanged
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

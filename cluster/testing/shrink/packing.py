@@ -1,7 +1,5 @@
 """Copies the user's files of a test into a folder, and rewrites its options so that they name no path or secret."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

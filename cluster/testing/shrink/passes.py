@@ -1,7 +1,5 @@
 """The smaller scenarios that a search tries. A run takes real time, so the shortest guesses come first."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

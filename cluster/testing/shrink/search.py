@@ -4,8 +4,6 @@ Real processes never repeat their timing. A search that trusted every single fai
 fails only by luck, so a smaller scenario must fail twice. Fresh runs then measure how often the result fails.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 `cluster.emulator.faults.table` says which verb plays each kind. If the verb is only the closest one, its step says so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ There is a frame every 50 virtual ms and at every event. The clock shows virtual
 00:00. Values that a simulated node does not have (process id, memory, CPU time, bytes per lane) are unknown.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict, deque
 from collections.abc import Sequence

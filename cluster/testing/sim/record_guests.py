@@ -3,8 +3,6 @@
 The sentences of the story stand between the messages, and the messages that they quote are never folded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import defaultdict

@@ -4,8 +4,6 @@ Links and clocks get the rules of real nodes. For other faults, `cluster.emulato
 kind and how it differs. The clients are the simulator's own, because its oracle knows their operations.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Messages come from supervisors, nodes and libraries, which cannot know how the u
 advise plain commands, and this module adds the option wherever the plain command would choose another cluster.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

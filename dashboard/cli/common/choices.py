@@ -3,8 +3,6 @@
 The words of faults, knobs and files are read elsewhere, with `cluster.common.text.suggestions.as_choice`.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Finds the cluster that a command means, and explains why it does not answer."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from typing import TYPE_CHECKING, Final

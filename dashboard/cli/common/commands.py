@@ -3,8 +3,6 @@
 It imports click and nothing slow, because `raftdeck --help` loads this module.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import re

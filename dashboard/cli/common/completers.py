@@ -1,7 +1,5 @@
 """The names that a shell offers on Tab. None of these functions asks a cluster, so Tab never waits."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 It also suggests the option for a value that was given without one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

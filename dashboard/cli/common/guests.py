@@ -1,7 +1,5 @@
 """The options of `raftdeck test` and `raftdeck up` for a user's own nodes. They have Maelstrom's names."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

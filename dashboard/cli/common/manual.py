@@ -1,7 +1,5 @@
 """Tells the reader of a help text or an error how to open the pages that it names."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 A verb declares `int`, `float` or a range of click's. The metavar or the name says what a bare number means.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from typing import Any, Final

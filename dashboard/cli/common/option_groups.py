@@ -1,7 +1,5 @@
 """The groups of options in a long help, with the common ones first. The reference of commands has the same."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

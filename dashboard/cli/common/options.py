@@ -1,7 +1,5 @@
 """The options that many commands share."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

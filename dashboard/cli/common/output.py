@@ -1,7 +1,5 @@
 """Prints data on stdout, and everything else on stderr."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

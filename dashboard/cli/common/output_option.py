@@ -1,7 +1,5 @@
 """The option for a file that a command writes after its work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The options that give a real server a user's client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 

@@ -4,8 +4,6 @@ A thread draws the line, so it also counts while the command blocks. Meanwhile s
 and erase the line before they write. `STEPS` gives a command its line, and `step` changes the words.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The argument RUN, which names a recording."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs a command line, and turns every error and signal into an exit code."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

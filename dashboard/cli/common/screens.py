@@ -1,7 +1,5 @@
 """Opens the dashboard for a command. Textual is imported only when it runs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

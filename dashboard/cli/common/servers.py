@@ -1,7 +1,5 @@
 """The options that choose a real server."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 import click

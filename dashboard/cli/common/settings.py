@@ -4,8 +4,6 @@ There is one table of settings. An option with the name of a setting gets its va
 `raftdeck config show` says which one it was.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import Path

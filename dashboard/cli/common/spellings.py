@@ -5,8 +5,6 @@ line. It handles what an alias cannot: the meaning depends on a value, or an arg
 A spelling that a verb declares itself always keeps its meaning.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The value of an option that names a workload or a model: one that comes with raftdeck, or a Python file."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

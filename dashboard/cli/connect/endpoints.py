@@ -1,7 +1,5 @@
 """`raftdeck endpoints`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

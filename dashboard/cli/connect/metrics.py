@@ -1,7 +1,5 @@
 """`raftdeck metrics`: prints the metrics of a cluster once."""
 
-from __future__ import annotations
-
 import click
 
 from dashboard.cli.common.clusters import attach

@@ -1,7 +1,5 @@
 """`raftdeck serve`: the dashboard in a browser."""
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Final

@@ -5,8 +5,6 @@
 This file alone decides what a visitor can do. The browser sends nothing but keys, clicks and its size.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck dash`: the dashboard. Textual is imported only when it runs."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

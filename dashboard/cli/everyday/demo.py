@@ -1,7 +1,5 @@
 """`raftdeck demo`: starts a cluster, writes real data, causes faults, and reads everything back."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`raftdeck kv`: single operations on the replicated map."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

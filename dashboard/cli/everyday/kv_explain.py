@@ -3,8 +3,6 @@
 The nodes tell how far its entry has come. The times are from the records that they make while somebody watches.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`raftdeck kv txn|watch|compact|lease|lock`: the verbs that work on revisions and leases."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

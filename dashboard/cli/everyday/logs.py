@@ -1,7 +1,5 @@
 """`raftdeck logs`: shows the output of nodes."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -4,8 +4,6 @@ With `--watch --plain`, or without a terminal, it prints the lines of `raftdeck 
 Otherwise it prints the main screen once a second.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

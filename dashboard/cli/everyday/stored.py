@@ -1,7 +1,5 @@
 """`raftdeck ls` and `rm`: list clusters and remove them."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`raftdeck up`, `down`."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """`raftdeck disk|net|clock|file|client VERB SELECTOR`, made from `cluster.emulator.faults.table`; and `raftdeck faults`."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from functools import cache
 from typing import Final

@@ -1,7 +1,5 @@
 """The client side of a long change: it runs in a thread, so that the caller can follow it and stop it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

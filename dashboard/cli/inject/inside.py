@@ -1,7 +1,5 @@
 """`raftdeck node exec`."""
 
-from __future__ import annotations
-
 import os
 import time
 

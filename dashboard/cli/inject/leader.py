@@ -1,7 +1,5 @@
 """`raftdeck leader`: who leads, and why."""
 
-from __future__ import annotations
-
 import click
 
 from cluster.common.exits import CommandError, Exit, UsageError

@@ -1,7 +1,5 @@
 """`raftdeck node VERB SELECTOR`, made from `cluster.emulator.faults.table`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

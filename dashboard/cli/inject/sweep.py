@@ -1,7 +1,5 @@
 """`raftdeck tune --sweep`."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck tune`, made from `cluster.emulator.knobs.table`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import asdict
 from operator import methodcaller

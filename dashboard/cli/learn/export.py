@@ -1,7 +1,5 @@
 """`raftdeck export`: a recording as JSON lines, as a film for a terminal, as a picture, or as a scenario."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable

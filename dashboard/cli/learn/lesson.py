@@ -1,7 +1,5 @@
 """`raftdeck lesson`: a course on live systems."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -4,8 +4,6 @@ Nothing runs, not even the callback of an option, and no path is looked at: an e
 refuses only what would end with a usage error in any state of the cluster.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The lists of `raftdeck lesson`, and the prompt at which a learner chooses from them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """`raftdeck messages`: prints the messages of a running cluster, a recording or a simulated seed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

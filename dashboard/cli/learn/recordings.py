@@ -1,7 +1,5 @@
 """`raftdeck replay`, `runs` and `mark`."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable, Iterator

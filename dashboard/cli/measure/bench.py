@@ -1,7 +1,5 @@
 """`raftdeck bench` and `raftdeck dlog lab`: the help and the options of each bench."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck claims`: what the source documents say, and what raftdeck found."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

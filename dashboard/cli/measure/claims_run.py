@@ -1,7 +1,5 @@
 """Runs each command once, and keeps the rows that it prints: for `claims --run` and scripts/performance.py."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

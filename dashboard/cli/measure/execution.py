@@ -1,7 +1,5 @@
 """Runs a bench for its command: from the options to the printed report and the exit code."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

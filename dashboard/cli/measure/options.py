@@ -1,7 +1,5 @@
 """The options that benches share. One without a value leaves the default of its bench."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck wal convert` and `raftdeck wal cwal`: CWal files (docs/reference/formats.md)."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

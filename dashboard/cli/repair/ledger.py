@@ -1,7 +1,5 @@
 """`raftdeck ledger`: signed heads, proofs, and the check of every byte."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path

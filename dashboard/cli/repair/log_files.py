@@ -1,7 +1,5 @@
 """The parts that all commands of `raftdeck wal` use: finding the log, errors, and progress."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

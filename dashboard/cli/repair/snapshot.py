@@ -1,7 +1,5 @@
 """`raftdeck snapshot save|restore|status` and `raftdeck recover`."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from contextlib import ExitStack

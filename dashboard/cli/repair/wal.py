@@ -1,7 +1,5 @@
 """`raftdeck wal`: looks into the log of a node, and repairs it. No cluster is needed."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import closing, nullcontext

@@ -1,7 +1,5 @@
 """The one definition of a damaged log, for `verify` and `dump`."""
 
-from __future__ import annotations
-
 from cluster.operate.wal_owner import recorded_end
 from wal.errors import CorruptLogError, position_text
 from wal.filesystem import ReadFilesystem

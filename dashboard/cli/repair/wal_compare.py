@@ -4,8 +4,6 @@ The logs grow while they are read one after another. So the nodes are asked firs
 status, and the fates are its own. Every entry that it calls committed was on a majority before any file was read.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from dataclasses import replace

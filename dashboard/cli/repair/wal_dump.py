@@ -1,7 +1,5 @@
 """`raftdeck wal dump` and `raftdeck wal tail`: the entries of one log, or of several side by side."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Opens the logs that `wal dump` and `wal tail` show, and selects their entries."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`raftdeck bundle`: one archive for a bug report."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

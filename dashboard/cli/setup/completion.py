@@ -1,7 +1,5 @@
 """`raftdeck completion`: prints click's script for a shell. `completers` has the names it offers."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

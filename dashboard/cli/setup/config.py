@@ -1,7 +1,5 @@
 """`raftdeck config`: shows the settings and where each one comes from."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import fields
 from typing import Any

@@ -1,7 +1,5 @@
 """`raftdeck docs`: shows a page of the manual, which is part of every installation."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`raftdeck doctor`: checks this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

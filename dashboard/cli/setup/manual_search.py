@@ -1,7 +1,5 @@
 """Finds the sections of the manual that have some words."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence

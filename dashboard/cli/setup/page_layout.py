@@ -1,7 +1,5 @@
 """Lays out a page of the manual for a terminal. Rich wraps the prose; code stays as it is, for copying."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Callable

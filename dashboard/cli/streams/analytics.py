@@ -1,7 +1,5 @@
 """`raftdeck sql`, `raftdeck archive …` and `raftdeck view …`. They import Arrow only when they run."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """`raftdeck dlog …`: the verbs of the distributed log."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """`raftdeck dlog groups` and `raftdeck dlog transactions`."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`raftdeck dlog produce` and `raftdeck dlog consume`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """What the verbs of `raftdeck dlog` share."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

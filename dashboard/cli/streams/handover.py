@@ -4,8 +4,6 @@ A write to a pipe succeeds although nobody ever reads it, and a reader such as `
 holds. So a pipe gets one record at a time, and the next one when it is empty again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

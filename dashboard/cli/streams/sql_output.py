@@ -1,7 +1,5 @@
 """Writes the result of `raftdeck sql` in each format. It imports Arrow only when it runs."""
 
-from __future__ import annotations
-
 import shutil
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """`raftdeck check`: judge a history of any system."""
 
-from __future__ import annotations
-
 import sys
 from io import BufferedReader
 from pathlib import Path

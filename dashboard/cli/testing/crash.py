@@ -1,7 +1,5 @@
 """`raftdeck crash-test`: disk faults at every operation of one program."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The last part of `raftdeck test own-raft`: fixed seeds of the simulator, reported like one more stage."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck load`: writes and reads for a while, and reports rate and latency."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The options and results that `raftdeck run` and `raftdeck crash-test` share."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck run`: test any program against a cluster under faults."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping

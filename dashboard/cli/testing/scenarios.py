@@ -1,7 +1,5 @@
 """`raftdeck test`: run scenarios, judge them, and write their reports."""
 
-from __future__ import annotations
-
 import os
 import random
 import shlex

@@ -1,7 +1,5 @@
 """`raftdeck test --search`: its option, its directory, its time limit and its output."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

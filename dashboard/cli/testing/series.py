@@ -1,7 +1,5 @@
 """Plays the scenarios of `raftdeck test` with each seed, perhaps several at once."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`raftdeck test --shrink`: its options, the run that it begins with, and its output."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import tomllib

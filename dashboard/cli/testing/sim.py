@@ -1,7 +1,5 @@
 """`raftdeck sim`: simulated clusters, one per seed."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """What the verbs of `raftdeck sim` do with `--bin`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The rows of the fault menu, which follow the cluster while it is open."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """The lines at the bottom: the caption of a tour, and the timeline."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.emulator.status.narrator import clock_text

@@ -1,7 +1,5 @@
 """The line at the top of every page: the cluster, its health and its leader."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.common.text.plurals import counted

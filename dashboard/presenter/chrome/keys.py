@@ -1,7 +1,5 @@
 """The help: the words and signs of the screen from which it was opened, then its keys; or what a search finds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import zip_longest

@@ -3,8 +3,6 @@
 Columns of nodes, states of nodes and knobs are defined where they are declared, and only collected here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

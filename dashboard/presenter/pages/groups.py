@@ -1,7 +1,5 @@
 """The table of Raft groups: their leaders, their progress, and whether they are idle."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.columns import commit_index

@@ -1,7 +1,5 @@
 """The link matrix: what each node (row) knows about its connection to each other node (column)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.frames import ClusterFrame

@@ -1,7 +1,5 @@
 """The page of keys: the first keys of the selected node's map, and the figures of each node's copy."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from cluster.common.text.plain import escaped, printable

@@ -1,7 +1,5 @@
 """The page for one node: its process, groups, log files, threads and last output."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import zip_longest

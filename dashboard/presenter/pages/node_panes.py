@@ -1,7 +1,5 @@
 """The page that opens from a node's row: a line that names its panes, the table of nodes, and one pane."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from dashboard.presenter.pages.links import link_page

@@ -1,7 +1,5 @@
 """The page of `bench smr-vs-wal --dash`: the curves of the three systems, laid over each other."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The results of queries as text: for the dashboard's SQL page, and for `raftdeck sql`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ It is one moment: the frames and the status are those of one `WalSight`. Data be
 lost in a power cut.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Bars and small charts made of block characters, on scales with round maxima."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain, groupby
 from operator import itemgetter

@@ -4,8 +4,6 @@ Numbers are shortened to k and M, never cut. "–" means that the node has not r
 for a rate. Old values, such as the last ones of a dead node, are dim.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 A pane has room for a few events. It takes the last failover first (`_failover`), and then the newest others.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Final

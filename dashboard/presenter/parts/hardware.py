@@ -1,7 +1,5 @@
 """The line that names the limit of emulated hardware, and the bar of a device."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.device_watch import FULL

@@ -6,8 +6,6 @@ is its match index, if that is behind the log shown, and ▸ its next index. ░
 snapshot. · marks entries whose term the node did not report. Once a log has been cut, each line ends with its first index.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final, NamedTuple

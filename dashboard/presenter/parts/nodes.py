@@ -3,8 +3,6 @@
 Each column has a rank, and a narrow screen shows only the columns with the lowest ranks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """What the pages have in common: tables, labelled values, and advice where there is nothing to show."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ Of real servers, the tracks may show packets or operations instead (`measure_of`
 All tracks have one scale. A track is bright while its node leads, and a dashed line while it is dead or frozen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple

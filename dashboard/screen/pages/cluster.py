@@ -1,7 +1,5 @@
 """The first screen, with its list of events."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The distributed logs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status import dlog, kafka

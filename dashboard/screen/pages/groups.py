@@ -1,7 +1,5 @@
 """The table of Raft groups."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The help, which explains the page from which it was opened."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The laboratory: knobs beside the live figures."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The page of messages: what it shows, and its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

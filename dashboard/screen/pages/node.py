@@ -3,8 +3,6 @@
 It has no tab, because it opens from the node's row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

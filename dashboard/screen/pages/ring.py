@@ -1,7 +1,5 @@
 """The stage: the ring and the logs. It has the speed control, and those keys of the page of messages that need no selected line."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

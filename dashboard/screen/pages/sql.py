@@ -1,7 +1,5 @@
 """An SQL query over logs and telemetry."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Final

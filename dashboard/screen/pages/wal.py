@@ -1,7 +1,5 @@
 """The WAL microscope. `View.scroll` counts frames back from the sought one, or else from the newest."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`bench analytics`, with little data."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 import pytest

@@ -1,7 +1,5 @@
 """The parts of `bench failover` that need no cluster: the rows and the limits."""
 
-from __future__ import annotations
-
 from cluster.bench.failover.outage import Outage
 from cluster.bench.failover.run import ratios, row
 

@@ -1,7 +1,5 @@
 """`bench kafka`, with little data."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.bench.harness import run_bench

@@ -1,7 +1,5 @@
 """`raftdeck bench wal`: what it counts and compares, and its charts; on logs of a few records."""
 
-from __future__ import annotations
-
 import json
 import os
 import zlib

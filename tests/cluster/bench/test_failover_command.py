@@ -1,7 +1,5 @@
 """`raftdeck bench failover` end to end, with one round: the document, and nothing left."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

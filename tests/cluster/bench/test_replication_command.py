@@ -1,7 +1,5 @@
 """`raftdeck bench replication` end to end, tiny: the document, and nothing left. No figure is judged."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

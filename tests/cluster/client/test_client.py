@@ -1,7 +1,5 @@
 """The real client over real sockets (`node.wire.client`)."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

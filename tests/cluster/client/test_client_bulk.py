@@ -1,7 +1,5 @@
 """Bulks: many writes under one ticket, each with a number and an outcome of its own."""
 
-from __future__ import annotations
-
 import io
 import struct
 

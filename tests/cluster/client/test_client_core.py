@@ -1,7 +1,5 @@
 """The client without I/O, line by line: sessions, batching, retries, leader discovery, bounds."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

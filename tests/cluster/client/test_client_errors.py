@@ -1,7 +1,5 @@
 """Which failures of a client are definite, and which are not (`node.wire.client`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.client.types import (

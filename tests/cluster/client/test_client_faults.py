@@ -1,7 +1,5 @@
 """No fault of a caller, or of the client's own thread, leaves anybody waiting."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import queue

@@ -1,7 +1,5 @@
 """Replies that no honest node sends, believable ones included: a client counts them and lives."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Exactly once, in a world that loses, repeats, delays and refuses as it likes."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

@@ -1,7 +1,5 @@
 """Gets in bulk, and the modes of reads: which node is asked, and for what."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

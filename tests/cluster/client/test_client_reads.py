@@ -1,7 +1,5 @@
 """Reads of the client, and keys in several groups."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

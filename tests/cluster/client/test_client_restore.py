@@ -1,7 +1,5 @@
 """A client stays open while its cluster goes back to an earlier state (`node.kv.ids`)."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """`raftdeck bundle`: secrets are planted in a real cluster, and then searched for in the archive."""
 
-from __future__ import annotations
-
 import base64
 import getpass
 import json

@@ -1,7 +1,5 @@
 """What somebody sees who is called at night: a full disk, a supervisor that hangs, one that is gone."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

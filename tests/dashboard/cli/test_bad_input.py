@@ -1,7 +1,5 @@
 """Every wrong input that a person can give `raftdeck`: exit code, clear words, nothing broken."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

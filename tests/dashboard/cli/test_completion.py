@@ -1,7 +1,5 @@
 """Tab completion: what raftdeck offers, and the same in real shells."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The verbs that draw, and that the others never pay for Textual."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """`raftdeck export --cast`: what a terminal shows at the film's end is the dashboard's screen."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

@@ -1,7 +1,5 @@
 """Which records count as taken by the reader of stdout."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import io

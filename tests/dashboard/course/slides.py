@@ -1,7 +1,5 @@
 """Waits for a slide of a lesson."""
 
-from __future__ import annotations
-
 import threading
 
 from dashboard.screen.slide_show import SlideShow

@@ -1,7 +1,5 @@
 """The format of lessons, the player, and the slides of presenter mode. No cluster runs here."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

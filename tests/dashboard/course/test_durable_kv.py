@@ -1,7 +1,5 @@
 """The workshop's store: killed with SIGKILL while it writes, opened again, nothing lost."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

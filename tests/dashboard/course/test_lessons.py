@@ -1,7 +1,5 @@
 """`raftdeck lesson`: every lesson runs to its end, for a learner, without one, and on the dashboard."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """The track "Write your own Raft": its stages pass the reference node, and fail each classic mistake."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

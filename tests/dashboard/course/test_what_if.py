@@ -1,7 +1,5 @@
 """A lesson survives whatever its presenter does between the slides, and can begin at any of them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Data that pages show beside the frames."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.emulator.status.write_time import WriteTime

@@ -4,8 +4,6 @@
 difference before it is committed.
 """
 
-from __future__ import annotations
-
 import os
 from functools import cache
 from pathlib import Path

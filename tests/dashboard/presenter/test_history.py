@@ -1,7 +1,5 @@
 """Lags and rates come from a history of bounded size."""
 
-from __future__ import annotations
-
 from dashboard.presenter.history import SAMPLES_MAX, History, Lag, Sample
 
 

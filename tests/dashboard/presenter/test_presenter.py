@@ -1,7 +1,5 @@
 """What holds for the whole screen: exact sizes, a dash for what is unknown, and figures that agree."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from functools import cache

@@ -4,8 +4,6 @@ After a change that is meant, look at the report that pytest names, then run
 `scripts/test tests/dashboard/presenter/test_svg.py --snapshot-update`.
 """
 
-from __future__ import annotations
-
 import pytest
 from textual.widgets import Input
 

@@ -1,7 +1,5 @@
 """Scripted frames for the tests of the laboratory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cluster.emulator.status.events import Event

@@ -1,7 +1,5 @@
 """A lesson in presenter mode, on a real terminal."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tests.support.commands import RAFTDECK

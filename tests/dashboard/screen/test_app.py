@@ -1,7 +1,5 @@
 """The application, with every key pressed in a terminal that is not there; no clock of its own."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

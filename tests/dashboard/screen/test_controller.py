@@ -1,7 +1,5 @@
 """Keys, chord, undo, palette and time, on a desk without a terminal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The laboratory in a real terminal: from an idle cluster to lost writes, without leaving the dashboard."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

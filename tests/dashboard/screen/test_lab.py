@@ -1,7 +1,5 @@
 """The laboratory on scripted frames: knobs, questions, and the figures before and after a change."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

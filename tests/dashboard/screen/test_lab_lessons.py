@@ -1,7 +1,5 @@
 """The lessons on sweeps and on DLog in a real terminal: the laboratory shows what the captions say."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

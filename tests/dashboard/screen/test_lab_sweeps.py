@@ -1,7 +1,5 @@
 """The laboratory on scripted frames: honest comparisons, sweeps, and the knobs of a load of records."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import Future
 from dataclasses import replace

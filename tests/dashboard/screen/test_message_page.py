@@ -1,7 +1,5 @@
 """The page of messages on real processes: live, by hand, and in the replay."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The app on an emulated terminal: after every change, each cell is what the presenter says."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """`raftdeck dash --replay` on the recording of a real cluster: every pane as of the cursor."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing

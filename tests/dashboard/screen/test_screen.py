@@ -1,7 +1,5 @@
 """The dashboard on a real terminal over a real cluster: faults by key, clean ends, true numbers."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

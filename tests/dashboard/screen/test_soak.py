@@ -3,8 +3,6 @@
 A "minute" is a tenth of the run, which takes ten minutes at its full size.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

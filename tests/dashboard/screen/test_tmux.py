@@ -1,7 +1,5 @@
 """The demo as a presenter runs it: typed into a shell, in a terminal that tmux emulates."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

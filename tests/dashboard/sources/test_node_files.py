@@ -1,7 +1,5 @@
 """The microscope against a real log, and the node_files against /proc: what is shown is what is there."""
 
-from __future__ import annotations
-
 import os
 import threading
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The sources: the live one over a real socket, the replaying one over a recording by script."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

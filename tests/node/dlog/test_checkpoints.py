@@ -1,7 +1,5 @@
 """The partitions of a Raft group share the writes of their checkpoints."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The sparse counter and Snowflake ids."""
 
-from __future__ import annotations
-
 import errno
 import os
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """What a partition knows about its producers."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

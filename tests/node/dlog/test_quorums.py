@@ -1,7 +1,5 @@
 """Quorums, copysets and the chance of a loss."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 
 import msgspec

@@ -1,7 +1,5 @@
 """A storage node frees the space of removed records, also on a full disk."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

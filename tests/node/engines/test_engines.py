@@ -1,7 +1,5 @@
 """Every engine is the same ordered map."""
 
-from __future__ import annotations
-
 import gc
 import inspect
 import resource

@@ -1,7 +1,5 @@
 """Engines on a disk without a free byte. A limit on the size of files makes the real writes fail."""
 
-from __future__ import annotations
-
 import resource
 from contextlib import closing, contextmanager, nullcontext
 from types import SimpleNamespace

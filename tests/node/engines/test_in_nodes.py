@@ -1,7 +1,5 @@
 """Engines on disk in real nodes: both ways to start, damage, a state larger than memory, and chaos."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import closing

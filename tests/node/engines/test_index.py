@@ -1,7 +1,5 @@
 """The ordered keys against a plain set, with buckets so small that they split and vanish all the time."""
 
-from __future__ import annotations
-
 from itertools import chain
 from random import Random
 

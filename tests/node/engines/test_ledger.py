@@ -1,7 +1,5 @@
 """The Merkle tree against RFC 6962, a naive tree and pymerkle; the ledger against every changed byte."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import cache
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The vocabulary of disk faults: what is taken, what is refused, and what a node without a cache does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

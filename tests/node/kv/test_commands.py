@@ -1,7 +1,5 @@
 """The entry codec (`node.kv.commands`)."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

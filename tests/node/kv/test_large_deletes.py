@@ -1,7 +1,5 @@
 """An entry that removes many keys is applied in short steps, and is still atomic."""
 
-from __future__ import annotations
-
 import struct
 from random import Random
 

@@ -1,7 +1,5 @@
 """The key-value state machine (docs/reference/formats.md): outcomes, totality, ranges, digest."""
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

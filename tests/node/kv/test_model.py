@@ -1,7 +1,5 @@
 """etcd's model on one machine: history, transactions and leases, on every engine."""
 
-from __future__ import annotations
-
 import tracemalloc
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which nested transactions are accepted, and what they do."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.kv.model import (

@@ -1,7 +1,5 @@
 """Outcomes are a sequence like any other, however few parts they are kept in."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """The short path of a run of puts does exactly what the long one does, entry by entry."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from functools import partial

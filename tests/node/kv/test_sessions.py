@@ -1,7 +1,5 @@
 """Sessions (`node.kv.sessions`, thesis §6.3): never twice, bounded, the same everywhere."""
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 

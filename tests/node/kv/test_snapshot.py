@@ -1,7 +1,5 @@
 """Freezing a machine: the snapshot is of one moment, whatever is written while it is read out."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import closing
 

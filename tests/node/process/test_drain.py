@@ -1,7 +1,5 @@
 """A node hands its leaderships over before it stops (`node.process.drain`)."""
 
-from __future__ import annotations
-
 from node.process.drain import DRAIN_NS_MAX, Drain
 from node.raft.types import NodeId, Role
 from node.wire.client import Refusal, Status

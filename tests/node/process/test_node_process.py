@@ -3,8 +3,6 @@
 What a failing or full disk makes of it: `test_node_disk.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -14,8 +14,6 @@
 Below a command stands what clients are told, and what `turn` has applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from node.kv.commands import encode, encode_close_session, put

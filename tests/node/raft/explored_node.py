@@ -13,8 +13,6 @@ by half a promise. Node 1's clock is slower than the others by almost the allowe
 * A read's context is the number of entries that any node had committed when it began. No grant may be below that.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

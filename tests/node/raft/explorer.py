@@ -16,8 +16,6 @@ rest of the search compares small numbers. That visits about 50,000 states per s
 `explored_node` says what one node can do, and how time is left out. `service` is the check of liveness.
 """
 
-from __future__ import annotations
-
 import gc
 import pickle
 import random

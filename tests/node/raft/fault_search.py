@@ -13,8 +13,6 @@ by `TimedGroup.summary`, so the search follows only one setting of the timers fr
 The faults are crashes, lost messages, snapshots and reads.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace

@@ -9,8 +9,6 @@ the kit does what `node.runtime.failure_detector` does in a process: it sends th
 Logs are written as terms: `[1, 1, 2]` is a log of three one-entry batches.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Messages as a test writes them: positions are (index, term), batches hold one entry each."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.raft.cause import Reason

@@ -15,8 +15,6 @@ power-cut-anywhere N     append N again and again, each time with a power cut be
                          change of the disk; tells what recovery finds
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

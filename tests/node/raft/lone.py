@@ -1,7 +1,5 @@
 """One node whose peers are played by the test: their messages need not be true."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from node.raft.messages import Message, PreVoteReply, VoteReply

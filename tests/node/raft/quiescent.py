@@ -1,7 +1,5 @@
 """A cluster of cores that has become quiescent."""
 
-from __future__ import annotations
-
 from tests.node.raft.kit import MS, Cluster
 
 

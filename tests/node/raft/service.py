@@ -19,8 +19,6 @@ A leader cannot know at once that a node has died. If it begins a joint membersh
 `NOTICE_TIMEOUTS`, the set is no longer a core, and the run ends without a verdict. Later, that is a failure.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable, Iterator
 from itertools import combinations

@@ -4,8 +4,6 @@
 Each act ends with the kit's checks; `recover` then heals everything and expects progress.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from node.raft.cause import Reason

@@ -1,7 +1,5 @@
 """Who counts as alive: append progress in CheckQuorum, and the leader's own stalled disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.progress import Progress

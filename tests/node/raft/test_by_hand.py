@@ -1,7 +1,5 @@
 """Held timers, timeouts by hand, and the settings for a class."""
 
-from __future__ import annotations
-
 from node.raft.messages import Heartbeat, PreVote, Vote, VoteReply
 from node.raft.types import FOREVER, Role
 from tests.node.raft.kit import GROUP, MS

@@ -1,7 +1,5 @@
 """The follower's decision about an Append, against a table and a naive per-entry model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

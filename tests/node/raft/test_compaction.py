@@ -1,7 +1,5 @@
 """How far logs may be compacted: what every voter has on its disk, the leader's own included."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Elections: Raft §5.2 and §5.4.1, PreVote (thesis §9.6), CheckQuorum and stickiness (§6.2)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

@@ -5,8 +5,6 @@
 The planted bugs show that the search can fail. Run their tests with `-s` to see the way to each one.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

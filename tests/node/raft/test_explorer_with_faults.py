@@ -3,8 +3,6 @@
 Run the tests with `-s` to see the numbers of states, and the way to each planted bug.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.node.raft.explorer import Broken

@@ -1,7 +1,5 @@
 """The follower's half of replication: Raft §5.3, commit rules, and what waits for its disk."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

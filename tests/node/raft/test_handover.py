@@ -1,7 +1,5 @@
 """Handing the lead of a quiet group to the node that should have it (thesis §3.10)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """A leader hands over on request (thesis §3.10), and every node knows why it lost its leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.cause import Cause, Reason, reason_of

@@ -1,7 +1,5 @@
 """The leader's half of replication: Raft §5.3, §5.4.2, §8, windows, probes and budgets."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -2,8 +2,6 @@
 timers of nodes that slept, leaders known to be dead, and when heartbeats leave.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.messages import Heartbeat, HeartbeatReply, PreVoteReply

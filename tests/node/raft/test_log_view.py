@@ -1,7 +1,5 @@
 """The log as the core sees it: whole batches, found by bisection (Raft §5.3, figure 2)."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

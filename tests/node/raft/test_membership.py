@@ -1,7 +1,5 @@
 """Changing the voters with joint consensus (Raft §6; thesis §4)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A follower as its leader sees it: probe, window, losses (etcd-io/raft `tracker`)."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Quiescent groups: when they may be, what wakes them, and that quiescence decides nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.messages import Heartbeat, HeartbeatReply, Message, Wake

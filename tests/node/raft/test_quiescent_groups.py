@@ -1,7 +1,5 @@
 """Whole groups that are quiescent: they keep their leader, and replace one that is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.types import Role

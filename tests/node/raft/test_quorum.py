@@ -1,7 +1,5 @@
 """Majorities (Raft §5.2, §5.3): a table, and the definition by brute force."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads without a round of heartbeats of their own: on a follower, by lease, and of a bounded age."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """ReadIndex (thesis §6.4): which answers prove that a read at an index is linearizable."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.raft.messages import Heartbeat, Message

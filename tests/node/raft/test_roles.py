@@ -1,7 +1,5 @@
 """The table of role changes is what the core does, and what the page on Raft shows."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

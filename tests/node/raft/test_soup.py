@@ -4,8 +4,6 @@ What must hold is checked by the kit after every act: election safety, state mac
 leader completeness, true matches, honest messages, and the local invariants of each core.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Election timeouts (Raft §5.2, §9.3) and the pure rules of an election."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

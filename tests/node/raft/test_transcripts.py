@@ -3,8 +3,6 @@
 `RAFTDECK_REWRITE=1` writes the files anew instead; read the difference before keeping it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

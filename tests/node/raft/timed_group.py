@@ -3,8 +3,6 @@
 Messages arrive in the order of sending. They and the disks take no time. The group never becomes quiescent.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import replace

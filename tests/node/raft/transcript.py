@@ -25,8 +25,6 @@ Places are written index@term. Indented lines are messages that left, `disk` wha
 and `=` a node's state, where it changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from node.raft.cause import Reason

@@ -1,7 +1,5 @@
 """The transcripts in `scenarios/`, and how one is performed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.node.raft.client_transcript import ClientTranscript

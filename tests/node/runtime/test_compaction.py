@@ -1,7 +1,5 @@
 """When a group is snapshotted, and what becomes of a tail that nobody adds to."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Contacts, beats for quiescent groups, and the loop's own lag. See `node.runtime.failure_detector`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

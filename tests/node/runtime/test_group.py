@@ -1,7 +1,5 @@
 """One group's runtime, over a real core, log and state machine: who is answered what, and when."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import msgspec

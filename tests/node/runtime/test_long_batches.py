@@ -1,7 +1,5 @@
 """A node goes on with Raft while it applies a long batch. Readers and snapshots wait for its end."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.kv import commands

@@ -1,7 +1,5 @@
 """Reads that wait for events: a real node and a real client core, with a clock by hand."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.client.core import ClientCore

@@ -1,7 +1,5 @@
 """Each mode of reads on whole nodes: who answers, after which messages, and how new the answer is."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The turn of a node: its order of duties, its bounds, its patience. See `node.runtime.multiraft`."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -3,8 +3,6 @@
 Whole nodes over real logs and codecs (`rig`), one virtual clock. See `node.runtime.multiraft`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

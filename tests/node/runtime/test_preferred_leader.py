@@ -1,7 +1,5 @@
 """Which node should lead a group (`node.assembly.Member`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.assembly import Member

@@ -1,7 +1,5 @@
 """What a log keeps although a snapshot stands for it: by bytes, by age, within a bound."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

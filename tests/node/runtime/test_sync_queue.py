@@ -1,7 +1,5 @@
 """Elections succeed although the votes of many groups wait for slow syncs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

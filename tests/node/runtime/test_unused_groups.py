@@ -1,7 +1,5 @@
 """A group for logs exists only once it is needed, and begins with voters on which all nodes agree."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.assembly import Member, Ports, assemble

@@ -1,7 +1,5 @@
 """A follower with a real store, and compaction policies for it."""
 
-from __future__ import annotations
-
 from node.raft.messages import Append, Heartbeat, Vote, VoteReply
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
 from node.runtime.compaction import CompactionPolicy, Compactor

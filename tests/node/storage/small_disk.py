@@ -3,8 +3,6 @@
 Mounts a disk of so many MiB, in memory, at PLACE: it goes with this process. Prints a line per scene.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 import shutil

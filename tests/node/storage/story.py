@@ -1,7 +1,5 @@
 """Three nodes, of which one needs a snapshot."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from node.kv.machine import KeyValueMachine

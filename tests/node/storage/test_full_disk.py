@@ -1,7 +1,5 @@
 """Nodes that share one small disk: it fills up, and they go on by themselves."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """One real node process over a disk that fails or is full, and from a damaged snapshot."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

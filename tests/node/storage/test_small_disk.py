@@ -1,7 +1,5 @@
 """A disk that three real nodes share fills up, and writes resume."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

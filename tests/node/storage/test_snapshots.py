@@ -1,7 +1,5 @@
 """Snapshot files: written in the background, complete or refused, and only then the log lets go."""
 
-from __future__ import annotations
-
 import errno
 import random
 import threading

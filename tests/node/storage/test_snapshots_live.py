@@ -1,7 +1,5 @@
 """Snapshots, release and recycling on real nodes: bounded disks, and a restart loses nothing."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The log store over the real log: memory and disk hold the same, and failures are said aloud."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

@@ -1,7 +1,5 @@
 """A follower that needs entries which its leader has released gets the leader's snapshot."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """Directories that were emptied, or replaced by an older copy: a node must not forget what it promised."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

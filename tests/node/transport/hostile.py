@@ -5,8 +5,6 @@ word: the counters of a victim must then grow by exactly that. Not sent is what 
 rightly believe: Raft trusts its voters, and a mutation may by chance make a voter's true word.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import socket as sockets

@@ -1,7 +1,5 @@
 """Connections are refused before the descriptors run out (`node.transport.admission`)."""
 
-from __future__ import annotations
-
 import os
 import resource
 import socket

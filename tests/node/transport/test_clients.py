@@ -1,7 +1,5 @@
 """The client lane over a real ipc socket, in front of a real group."""
 
-from __future__ import annotations
-
 import struct
 import tempfile
 import time

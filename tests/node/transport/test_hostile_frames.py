@@ -5,8 +5,6 @@ control socket, and a client's own side (replies), under a light load that must 
 frame is judged beforehand; afterwards the victims' counters must say exactly the same.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Nothing of an earlier process of a node counts for a later one, whatever happened to its files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Peer lanes over real ipc sockets: delivery, lanes, drops, strangers, older lives, disconnects."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Iterator, Sequence

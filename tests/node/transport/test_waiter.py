@@ -1,7 +1,5 @@
 """Waiting by descriptors, and the trap in it: a wake-up that somebody else took. See `node.transport.waiter`."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The frames of the client lane (`node.wire.client`), from both ends."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 

@@ -1,7 +1,5 @@
 """Peer frames and batches: what is decoded is what was encoded, and nothing else is."""
 
-from __future__ import annotations
-
 import random
 import struct
 import tracemalloc

@@ -1,7 +1,5 @@
 """Compressed batches on real nodes: killed, snapshotted, restarted with another codec, read back."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compressed batches through a node: built once, checked, stored, recovered, applied, counted."""
 
-from __future__ import annotations
-
 import random
 import struct
 from typing import Any

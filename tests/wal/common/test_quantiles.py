@@ -1,7 +1,5 @@
 """The project's definition of a quantile."""
 
-from __future__ import annotations
-
 import pytest
 
 from wal.common.quantiles import RecentTimes, quantile

@@ -1,7 +1,5 @@
 """Files in the format of CWal."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 

@@ -1,7 +1,5 @@
 """CWal's files: byte for byte, every byte damaged, mirrored, overwritten, asynchronous."""
 
-from __future__ import annotations
-
 import errno
 import random
 import threading

@@ -7,8 +7,6 @@ the index of each when it is acknowledged. Syncs take a little longer, so that a
 between a write and its sync.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

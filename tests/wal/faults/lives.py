@@ -1,7 +1,5 @@
 """A log that crashes and recovers many times, checked against a model."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections import Counter

@@ -11,8 +11,6 @@ replays its journal, and opens the log in it; then once more, behind appends. On
 Both run in a mount namespace of their own: with the process go its mounts, with these the loop devices.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

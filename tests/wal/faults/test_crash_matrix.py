@@ -6,8 +6,6 @@ what was acknowledged, plus at most a prefix of what was in flight; the log take
 restart after those holds as well.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from itertools import product

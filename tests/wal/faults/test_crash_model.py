@@ -6,8 +6,6 @@ disk (during recovery too), a killed process, a failed fsync, a full disk, or a 
 life must find the acknowledged records, plus at most a prefix of those that were in flight.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Every fault of a disk, on the real file system."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

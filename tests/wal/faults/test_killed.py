@@ -1,7 +1,5 @@
 """Real processes with a log in power-loss mode, ended by SIGKILL: twenty crashes."""
 
-from __future__ import annotations
-
 import random
 import signal
 import subprocess

@@ -5,8 +5,6 @@ are not on the device. The log must hold what it acknowledged all the same, and 
 must not: else the pictures would prove nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

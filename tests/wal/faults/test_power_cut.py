@@ -3,8 +3,6 @@
 They are the simulator's, the one of the log's tests, and power-loss mode over the real file system.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftdeck wal tail|repair|convert|cwal`, `dump --hex`, and progress: what a person sees."""
 
-from __future__ import annotations
-
 import json
 import threading
 from pathlib import Path

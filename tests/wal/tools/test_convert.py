@@ -1,7 +1,5 @@
 """Between our logs and CWal files: both ways, nothing lost, nothing made up."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

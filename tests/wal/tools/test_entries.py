@@ -1,7 +1,5 @@
 """`raftdeck wal dump|tail` on Raft logs: operations in words, fates, fsyncs, filters, and logs side by side."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """A log's live state, record by record, and a new log that is written of it."""
 
-from __future__ import annotations
-
 import errno
 import os
 

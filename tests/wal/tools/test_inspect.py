@@ -1,7 +1,5 @@
 """`raftdeck wal dump|verify|stat`: what it prints, and its exit codes."""
 
-from __future__ import annotations
-
 import json
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Repair: what can be read is a log again, the original is kept, and no crash is in between."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

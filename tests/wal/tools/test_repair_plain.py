@@ -1,7 +1,5 @@
 """The tools on a log of `open_wal`: live records stay, trimmed ones stay away, and no index is used twice."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Looking at a log that changes while it is looked at, or that holds what an earlier use left."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """The log's tools on what is no log, cannot be read, or cannot be written: words and exit codes."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

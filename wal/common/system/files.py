@@ -1,7 +1,5 @@
 """The blocks of a file, and its pages in the cache. Offsets and lengths are in bytes."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

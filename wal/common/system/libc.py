@@ -1,7 +1,5 @@
 """Finds functions of the C library that Python does not offer."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -4,8 +4,6 @@ On macOS, fsync(2) only hands the data to the drive, which may keep it in its ca
 F_FULLFSYNC also flushes that cache. It takes milliseconds, but an acknowledged write must survive a power cut.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ with Percolator(cluster.endpoints()) as store, store.transaction() as transactio
     transaction.put(b"bob", transaction.get(b"anna"))
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

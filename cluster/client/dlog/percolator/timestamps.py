@@ -13,8 +13,6 @@ A key with a version from the future refuses all writers until their clocks reac
 clocks, a client that sees a timestamp far ahead of its own continues as `hlc`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Literal, get_args
 

@@ -13,8 +13,6 @@ Whoever meets a lock checks its primary. If that has committed, it completes ste
 live is over, it rolls the transaction back. A rollback record then refuses a prewrite that comes late.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Final

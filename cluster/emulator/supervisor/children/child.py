@@ -1,7 +1,5 @@
 """One child process, however it was started."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The environment of the Python processes that raftdeck starts."""
 
-from __future__ import annotations
-
 import os
 import sysconfig
 from collections.abc import Iterable

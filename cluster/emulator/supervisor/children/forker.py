@@ -11,8 +11,6 @@ A fork takes milliseconds, and a new interpreter a third of a second (ADR 32). O
 A forker must never create a thread, a ZeroMQ context or an object of gRPC, because those do not survive a fork.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import gc

@@ -6,8 +6,6 @@ order has a `View`, and its receipt says that the gateway listens.
 A gateway exits at the end of file. Both sides are the same installation, so the messages have no version.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.emulator.status.frames import ClusterFrame

@@ -9,8 +9,6 @@ so that the kernel gives it to nobody while the node is dead. It sends a frame o
 to a gateway.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

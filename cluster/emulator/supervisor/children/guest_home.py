@@ -1,7 +1,5 @@
 """The home of a user's program or a real server: signals strike host and program together, and limits the program alone."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

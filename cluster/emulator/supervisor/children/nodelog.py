@@ -6,8 +6,6 @@ copies it to `node.log.1` and truncates it. Lines that the node writes between t
 lost; a log of this size can afford that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -5,8 +5,6 @@ listener that drops every SYN, because it demands a time to live that no packet 
 the first one the trap closes, so the caller is refused when it repeats its SYN, a second later. No `connect` succeeds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -9,8 +9,6 @@ The lifeline is a pipe whose write end only the parent has. When the node reads 
 dead, whatever killed it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -10,8 +10,6 @@ The name of an end follows from the command that was given before it:
     anything      anything else          crashed (system)
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 Their output goes into the supervisor's log. Each calls `control.report_start`, for which `up` waits.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

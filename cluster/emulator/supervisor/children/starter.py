@@ -5,8 +5,6 @@ this process does. The kernel ends a fork. A watchdog ends a new interpreter, be
 can ask the kernel. Only Linux has forkers: other systems cannot adopt their forks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

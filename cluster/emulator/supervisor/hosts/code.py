@@ -1,7 +1,5 @@
 """raftdeck's own code on the hosts: what Ray ships, and the check that a host runs it."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 from functools import cache

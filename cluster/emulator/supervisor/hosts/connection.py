@@ -1,7 +1,5 @@
 """Connects this process to a Ray cluster, and runs functions there."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -14,8 +14,6 @@ Each host has its own monotonic clock. The thread estimates the difference as NT
 the shortest round trip among the last ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

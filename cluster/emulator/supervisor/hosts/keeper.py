@@ -6,8 +6,6 @@ The keeper is the parent of the node's process. So the node dies with it, and th
 or with the supervisor. The data stays.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

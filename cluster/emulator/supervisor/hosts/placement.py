@@ -3,8 +3,6 @@
 A node stays on its host for ever, because its data is there. Only a new node goes to another host.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Callable, Collection

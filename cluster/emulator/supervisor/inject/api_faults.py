@@ -3,8 +3,6 @@
 These belong to the whole cluster, so the supervisor acts on them itself, as a client.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """The procedures of the verbs that drive a cluster by hand: deliver, drop or copy held messages, time out, and step."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Some verbs need more than a rule. Their steps are in `api_faults` and `held_requests`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.common.exits import UsageError

@@ -9,8 +9,6 @@ copy and must never return, so it is renamed to `DATA/intact/nI.old`. A real ser
 may do that with its own files, because it may repair them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

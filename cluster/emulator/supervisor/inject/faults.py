@@ -7,8 +7,6 @@ A fault has a *procedure*: a generator that strikes, waits until the fault is ov
 in `procedures`, `damage` and `client_faults`. The request for a fault is answered as soon as the fault stands.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

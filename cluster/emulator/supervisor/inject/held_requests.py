@@ -3,8 +3,6 @@
 The gateway lets the request go on when the fault's rule ends, which is when its procedure returns.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """The own files of a real server or a user's program, whose format raftdeck does not know: choosing and cutting."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

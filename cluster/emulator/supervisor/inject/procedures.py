@@ -6,8 +6,6 @@ supervisor sends SIGKILL, which has the same effect. The own files of a server o
 unsynced changes afterwards, on a thread (`cluster.external.tracer.host_disk`).
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import time

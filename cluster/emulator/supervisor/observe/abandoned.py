@@ -5,8 +5,6 @@ the supervisor does the same for every partition whose last stable offset stands
 partitions; `Transactions.settle` decides on the current state.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

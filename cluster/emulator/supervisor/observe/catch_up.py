@@ -4,8 +4,6 @@ A node times its own phases (`node.status.catch_up_meter`), so a slow supervisor
 cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A broker that is killed, frozen or cut off keeps its session, and with it its ro
 fenced. A clean stop ends the session at once. The log below fails over by itself, and never depends on this.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

@@ -15,8 +15,6 @@ If a leader lost its role in another way while its process was alive (a network 
 unknown. Then there is no duration.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass

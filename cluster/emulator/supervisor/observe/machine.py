@@ -1,7 +1,5 @@
 """Measures how busy this machine is, and how much of that is not the cluster's work."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from typing import Final, NamedTuple

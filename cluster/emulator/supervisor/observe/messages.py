@@ -8,8 +8,6 @@ turn gives them a slice of time. If they wait too long, only their rare notes ar
 Even reading them costs time, so the nodes then pause their frequent notes.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Mapping

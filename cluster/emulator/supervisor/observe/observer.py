@@ -7,8 +7,6 @@ A node that does not answer keeps its last snapshot, whose age grows; a node tha
 Changes that a person wants to read about (frozen, leader elected, …) become events here, when they are seen.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Container, Mapping

@@ -8,8 +8,6 @@ cluster has very many groups, these frames contain the first `STREAM_GROUPS_MAX`
 On the wire (PUB): `[b"frame", FRAME_STAMP, msgpack]`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,7 +1,5 @@
 """Waits until the nodes' status is about the present. While they replay their logs, it shows old logs or none."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Generator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Decodes the status answers of one node (`node.status.wire` encodes them)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 

@@ -13,8 +13,6 @@ The audit concludes less where it cannot be sure what a message means:
 | indexes count from 0 in some fields and from 1 in others | only terms and votes are checked |
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

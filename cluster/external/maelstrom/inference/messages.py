@@ -5,8 +5,6 @@ things say what a message is, in this order: the request that its `in_reply_to` 
 its fields. Only a vote request has two terms and an index, but neither entries nor a commit index.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Set

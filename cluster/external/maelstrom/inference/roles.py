@@ -4,8 +4,6 @@ A node is a candidate when it asks for votes, and a leader when it then sends ap
 than what it receives, because a faulty node need not react as Raft demands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace

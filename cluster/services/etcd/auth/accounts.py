@@ -3,8 +3,6 @@
 `Accounts` is stored as msgpack with the names of its fields, so never rename one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from operator import attrgetter
 from typing import Final

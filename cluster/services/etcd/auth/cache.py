@@ -8,8 +8,6 @@ gateway asks its node, so a gateway that is cut off learns nothing that its node
 No byte is ever cleared, so no lock is needed. A byte that was set in vain only costs reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """The errors of etcd's users and roles. Clients compare their codes and texts."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from grpc import StatusCode

@@ -7,8 +7,6 @@ A watch is checked only when it is created, with the token that its *stream* beg
 and its user's permissions, and does not keep the token alive. Locks and elections run as their caller.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator
 from contextvars import ContextVar

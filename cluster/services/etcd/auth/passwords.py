@@ -1,7 +1,5 @@
 """Hashes passwords with scrypt, in threads. A stored hash is the salt and then the derived key."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import secrets

@@ -1,7 +1,5 @@
 """What each request needs from a user without the role root, by the rules of etcd 3.6.17."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 

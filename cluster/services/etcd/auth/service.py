@@ -1,7 +1,5 @@
 """etcd's Auth service. The methods have the names of rpc.proto. `guard` decides who may call them."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Callable

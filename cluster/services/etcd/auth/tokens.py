@@ -8,8 +8,6 @@ A token names its user, its time of issue and the log index of its login, and is
 gateway only remembers when it last saw each one. All gateways run on one machine, and share its clock.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections import OrderedDict
 from collections.abc import Callable

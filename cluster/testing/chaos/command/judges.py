@@ -1,7 +1,5 @@
 """The checks of a command: it succeeded, it connected, and the faults struck while it ran. Pure."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter
 from collections.abc import Sequence

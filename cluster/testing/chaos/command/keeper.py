@@ -7,8 +7,6 @@ daemons. It receives `Start`s, perhaps some `Stop`s, and `RELEASE`. It sends an 
 then the names of the processes that it had to kill. If the channel closes before `RELEASE`, raftdeck has died.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

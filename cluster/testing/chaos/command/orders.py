@@ -1,7 +1,5 @@
 """The messages between raftdeck and the keeper of a command (`cluster.testing.chaos.command.keeper`)."""
 
-from __future__ import annotations
-
 import signal
 from typing import Final, NamedTuple
 

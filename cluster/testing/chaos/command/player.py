@@ -1,7 +1,5 @@
 """Plays a scenario beside a command, which may end at any step."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ With a terminal, the command joins raftdeck's process group. So it can read from
 Ctrl-Z from there. Without one it has its own group, and raftdeck forwards each signal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

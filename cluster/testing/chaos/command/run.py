@@ -1,7 +1,5 @@
 """The `Run` of the pytest fixture, with a user's command in place of the `with` block."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -4,8 +4,6 @@ Where raftdeck writes to a terminal, the command gets a pseudo-terminal, so that
 line. If stdout and stderr lead to the same place, they share one channel, which keeps their order.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import termios

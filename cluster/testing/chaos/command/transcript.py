@@ -1,7 +1,5 @@
 """Keeps a command's output: its bytes in a file, and a bounded choice of its lines, with their times, for the report."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import deque

@@ -3,8 +3,6 @@
 A run asks this while it goes on, and its judge asks it again of the file.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ nemesis comes whether the program is ready or not, so a request must overlap wit
 a connection. A program that injects a fault itself has chosen the order, so any later request counts.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import takewhile
 from typing import Final

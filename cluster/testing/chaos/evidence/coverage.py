@@ -11,8 +11,6 @@ A pass needs all of this, and more of one part does not make up for another:
     no node that lost its power has data that the cut could not reach
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

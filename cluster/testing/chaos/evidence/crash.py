@@ -1,7 +1,5 @@
 """What a crash test adds to the evidence of a run."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Literal, NamedTuple
 

@@ -7,8 +7,6 @@ The history names the node that a client was given. The client of a real server 
 that follows the leader. So there, only the arrivals that the switch or the proxy saw show which side got requests.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_left

@@ -4,8 +4,6 @@ The rule is never to accuse a right program. It may end when its disk fails or i
 power cut that is in doubt, nothing that it did is held against it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

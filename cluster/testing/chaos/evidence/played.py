@@ -4,8 +4,6 @@ Each step keeps its seed, so it makes the same choices when other steps are remo
 each run, so a drawn fault that struck the leader names that role. A simulated run repeats, and keeps the names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

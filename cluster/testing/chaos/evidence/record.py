@@ -12,8 +12,6 @@ data/            the cluster's data and recording; only if the run did not pass
 results.json     the verdicts (`raftdeck.test/1`); report.html draws them
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import tempfile

@@ -4,8 +4,6 @@ In some right designs only the leader serves, or only it takes writes, and the l
 recovery owes the number of serving nodes, and not their names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

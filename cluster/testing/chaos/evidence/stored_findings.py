@@ -1,7 +1,5 @@
 """Reads the findings of evidence.json, in every form that a release has stored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 

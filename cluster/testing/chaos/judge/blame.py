@@ -10,8 +10,6 @@ also have affected a majority or a node with the data, or have begun within a se
 faults together must explain more than half of the damage.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a kind of node decides in the verdict of a test."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple

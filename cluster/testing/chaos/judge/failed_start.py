@@ -1,7 +1,5 @@
 """Explains a node that does not come back after a power cut, by the files that the cut has changed. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The checks that several kinds of node share: a history by its model, and one leader per term."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final

@@ -1,7 +1,5 @@
 """Judges a run by the files in its directory. `raftdeck test`, `run`, `demo` and `check RUN` use this."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace

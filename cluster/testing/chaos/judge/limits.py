@@ -5,8 +5,6 @@ planner has already removed those limits of the built-in scenarios that these no
 them for this run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final

@@ -1,7 +1,5 @@
 """What a kind of node decides in the plan of a test. Its `Planner` writes the scenario, and its `Setup` knows the nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 

@@ -1,7 +1,5 @@
 """Checks that a scenario's own cluster will have the gateways that its faults of clients need."""
 
-from __future__ import annotations
-
 from cluster.common.exits import UsageError
 from cluster.common.files.endpoints import APIS
 from cluster.emulator.faults.apis import apis_for

@@ -1,7 +1,5 @@
 """What differs in the plan of a user's command: its APIs, and a scenario without its workload."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

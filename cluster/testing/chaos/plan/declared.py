@@ -1,7 +1,5 @@
 """Checks that the nodes of a test have the declared faults that its scenario names."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.common.exits import UsageError

@@ -1,7 +1,5 @@
 """Replaces the keys of a scenario by the options of a request, and by what a running cluster already has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

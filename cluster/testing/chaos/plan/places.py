@@ -1,7 +1,5 @@
 """Checks that the regions and nodes which a scenario's steps name can exist when each step is due."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

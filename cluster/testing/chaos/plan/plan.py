@@ -1,7 +1,5 @@
 """A planned test, and the cluster that it needs. `cluster.testing.chaos.plan.planning` makes it."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

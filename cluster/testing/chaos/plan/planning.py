@@ -14,8 +14,6 @@ The nodes start in power-loss mode if a planned fault needs it. Under a command 
 `Deck.cluster`), raftdeck's nodes and a user's program always do, and a real server does with `watches_disks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Turns a scenario and `--bin` into what the supervisor takes, and says what a program is."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """What a user asks to be tested. `test`, `run`, `sim run` and the pytest fixture each build a `TestRequest`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The live figures of a workload's clients, from the same operations as its history. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Runs a workload in real time: each client of the `Scheduler` gets a thread, and a `Transport` sends its requests."""
 
-from __future__ import annotations
-
 import math
 import secrets
 import threading

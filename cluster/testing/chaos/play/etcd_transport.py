@@ -1,7 +1,5 @@
 """Carries the requests of `workloads.requests` to etcd's gateway of any product."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A watch never says that it has sent all past events. So the client first asks th
 watched keys, and reads the stream up to that revision. It claims nothing about revisions after the last event.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

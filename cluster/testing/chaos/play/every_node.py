@@ -4,8 +4,6 @@ A correct design may keep a node out of service until an operator acts. So fewer
 But a set or a counter promises the same data on every node, so without their final reads its verdict is unknown.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ the others keep writing, and a missing fsync only if all copies are lost. A righ
 these, so each gets one try, and the verdict does not depend on them. The last faults wait for a moment (`triggered_faults`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """The part of a `Run` that depends on what runs in the nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

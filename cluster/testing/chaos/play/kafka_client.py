@@ -1,7 +1,5 @@
 """The workload `log` through Kafka's gateways, with kafka-python: transactional producers, and a consumer in a group."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """After the last fault, the workload goes on until it has shown what a pass needs (`coverage`), within bounds."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

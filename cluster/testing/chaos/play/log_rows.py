@@ -1,7 +1,5 @@
 """The records of a distributed log in the form that the workload `log` judges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cluster.client.connections import Endpoints

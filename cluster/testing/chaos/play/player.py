@@ -14,8 +14,6 @@ chaos scripts and lessons (`story`), subclass it to write and report in their ow
 so that both real and simulated time can drive it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Unpack

@@ -7,8 +7,6 @@ If the workload forbids stale reads, each of them reads ten times a second, most
 other workloads, it sends one request during each fault, unless another client has done so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import takewhile
 from random import Random

@@ -3,8 +3,6 @@
 `play` plays the steps of a scenario in a `Run`. A user's test causes its own faults instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

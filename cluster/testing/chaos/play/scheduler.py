@@ -4,8 +4,6 @@ The clients share one schedule. A client that waits for an answer leaves its tur
 each phase for all clients at once: `set_up`, then `work` until `stop`, and then the phases of `ending`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Only the kernel knows of a refused connection, or of a request that nobody reads
 nothing is observed, so a run can become `unknown`, but never `pass`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

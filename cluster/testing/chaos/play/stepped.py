@@ -4,8 +4,6 @@ As in the supervisor, a fault has a procedure: a generator that strikes, yields 
 repairs. The owner of the system calls `step` often.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ Example:
         stage.step(do="status")
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

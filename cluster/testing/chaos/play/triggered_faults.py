@@ -9,8 +9,6 @@ The further tries come 20 to 60 ms after the first change, and then three times 
 `--seconds`. If no file changes, they count from the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """What a scenario with `tune` steps needs beside its player: a verdict on the load, and the old knobs back."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -4,8 +4,6 @@ A server tells nobody that it has reached a point of its recovery, so the watch 
 before. It does that only while a fault waits. The node keeps running, so the fault follows some milliseconds later.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """What a kind of node adds to the report of a test."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

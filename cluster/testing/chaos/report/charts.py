@@ -1,7 +1,5 @@
 """The charts of a report, as SVG. All share one time axis, and have the faults as bands behind them."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import defaultdict

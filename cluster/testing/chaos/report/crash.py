@@ -1,7 +1,5 @@
 """The result of a crash test, for a terminal of 80 columns."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

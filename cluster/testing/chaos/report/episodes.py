@@ -1,7 +1,5 @@
 """Chooses the moments of a run whose messages the report draws: its failure, and its elections."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import inf

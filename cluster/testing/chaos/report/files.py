@@ -1,7 +1,5 @@
 """Writes the verdicts of a run: results.json, a report.html that needs no other file, and JUnit XML."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -4,8 +4,6 @@ raftdeck does not know the program's protocol. So a message matters if it was se
 election that the report is about, and a heartbeat is any message that repeats the previous one on its link.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Final, NamedTuple

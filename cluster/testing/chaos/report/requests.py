@@ -1,7 +1,5 @@
 """Shows the requests that the gateways have recorded: as tracks of the timeline, as a table, and as counts."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

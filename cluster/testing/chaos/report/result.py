@@ -1,7 +1,5 @@
 """A judged run as users get it: as an object, as text for a terminal, and as JSON. It decides no verdict."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -3,8 +3,6 @@
 It takes any `MessageRecord`s and knows no protocol. Time runs down by one row per message, so it is not to scale.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import Counter

@@ -1,7 +1,5 @@
 """Checks a scenario completely before anything runs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

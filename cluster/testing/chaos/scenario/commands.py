@@ -3,8 +3,6 @@
 A command is parsed once, where its text enters raftdeck, and `str` prints it for a shell.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

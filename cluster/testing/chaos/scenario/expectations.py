@@ -1,7 +1,5 @@
 """The `expect` and the `send` of a step as values. Each is parsed once, and `str` prints it."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Finds, reads and writes the files of scenarios."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The moments that a step can wait for, as in `when = "200ms after n2 starts"`. `play.watch` detects them."""
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Each kind of fault begins and ends in turn, after a time between 0 and twice the interval. The shapes are Jepsen's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import cycle
 from typing import Final

@@ -4,8 +4,6 @@ A selector stays as the user gave it. In another run a role is another node, so 
 a node's number is translated: after `node kill leader` has struck n2, `node start n2` refers to that step's name.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import shlex

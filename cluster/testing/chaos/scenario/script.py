@@ -14,8 +14,6 @@ runs. It runs no code but the Python file that `workload.kind` may name.
 `cluster.testing.chaos.play.player` plays the steps.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Earlier releases stored no quotes: `client fail all Put --key it's here --for 1s
 of its verb.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

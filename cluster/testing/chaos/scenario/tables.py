@@ -1,7 +1,5 @@
 """Converts between scenarios and the tables of TOML and JSON files. Only in these tables are `do`, `expect`, `send` and `when` text."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Turns a scenario into the options of its workload."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.common.exits import UsageError

@@ -9,8 +9,6 @@ or only for a user's client. The file's name is the workload's name, with "_" fo
 * `own`: a workload in a user's file
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from cluster.testing.chaos.workloads.catalog import CLIENT_API, FOLDERS, Catalog

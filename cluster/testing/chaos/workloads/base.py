@@ -5,8 +5,6 @@ replies, so its driver decides on transport and time. Other clients run only whi
 needs no lock.
 """
 
-from __future__ import annotations
-
 import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence

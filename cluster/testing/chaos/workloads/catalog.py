@@ -1,7 +1,5 @@
 """Finds the workloads by the names of their files. The name of a user's workload is the path of its file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from importlib import import_module

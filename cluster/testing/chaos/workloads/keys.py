@@ -1,7 +1,5 @@
 """Chooses the keys of a workload, and tracks which of them the final reads have shown."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterator
 from itertools import chain, islice
 from random import Random

@@ -3,8 +3,6 @@
 The other models demand that themselves. But a bank that has lost every transfer still has the right total.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ As in Maelstrom, a client belongs to one node and never repeats a request. It yi
 gets the body of the reply, None after a timeout, or ConnectionError if nothing was sent.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Hashable, Iterator

@@ -1,7 +1,5 @@
 """The flags of a workload, checked before a cluster starts."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Advice for the failures that Maelstrom does not report, so that its users do not expect them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Hashable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The requests to raftdeck's own nodes, besides `Range` and those of `node.kv.model`. They raise `ClientError`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@ open request, and there are three kinds of copies:
 Sessions outnumber the clients and rest for a while, so repeats reach later leaders and restarted nodes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What the workloads share whose requests do not depend on earlier replies: echoes, ids, sets and counters."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, ClassVar

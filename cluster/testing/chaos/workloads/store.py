@@ -6,8 +6,6 @@ The clients change and read through the leader. One more client per node reads o
 those, nobody would ask a leader that is cut off, and its old answers would stay unseen.
 """
 
-from __future__ import annotations
-
 import hashlib
 from abc import abstractmethod
 from collections import defaultdict

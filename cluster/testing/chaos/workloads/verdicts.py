@@ -1,7 +1,5 @@
 """Judges the history of a workload: the form of the replies, availability, and the data type."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable
 from dataclasses import replace

@@ -14,8 +14,6 @@ A refused append, or a shorter log in the first status after a restart, is only 
 or still read its log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

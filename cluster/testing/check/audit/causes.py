@@ -11,8 +11,6 @@ node that gave the wrong answer:
 | the last acknowledged write, and none of these | how entries are executed |
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Sequence
 from typing import Final, NamedTuple

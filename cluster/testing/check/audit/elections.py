@@ -1,7 +1,5 @@
 """Checks terms, votes and the right to lead."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final

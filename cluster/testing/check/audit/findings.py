@@ -1,7 +1,5 @@
 """What the audit has seen: the ordinary steps of Raft, and those that broke a rule."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

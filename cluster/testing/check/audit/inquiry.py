@@ -1,7 +1,5 @@
 """Reads the messages of a journal, and passes them to the audit of Raft's rules."""
 
-from __future__ import annotations
-
 from cluster.common.names import NodeNames
 from cluster.external.maelstrom.inference.dialect import Dialect, is_of_clients
 from cluster.external.maelstrom.inference.messages import Reader

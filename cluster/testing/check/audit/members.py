@@ -4,8 +4,6 @@ A node may hold a reply back until its sync has ended, so the messages lag behin
 kept here is therefore a lower bound: the node has at least this term and these entries.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

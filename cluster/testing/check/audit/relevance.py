@@ -7,8 +7,6 @@
 | a stall | answers to clients |
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Checks what followers take and keep, and what leaders commit."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tells a stall: what repeats after the last fault, who is silent, and what is refused."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
 from typing import Final

@@ -1,7 +1,5 @@
 """Follows the value of a wrong answer: who acknowledged the write, who answered, and what reached that node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import cached_property

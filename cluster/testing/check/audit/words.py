@@ -1,7 +1,5 @@
 """How a story writes times, counts and names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from wal.common.quantities import MS

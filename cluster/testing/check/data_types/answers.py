@@ -1,7 +1,5 @@
 """Checks that need no order of the operations: echoes and unique ids."""
 
-from __future__ import annotations
-
 import json
 
 from cluster.testing.check.anomalies import failure, require_functions

@@ -8,8 +8,6 @@ A bank that has lost every transfer still has the right total. So if there are *
 `[source, target, amount]`, one of those reads must fit the transfers. The others may be from replicas that lag.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final

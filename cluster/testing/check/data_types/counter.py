@@ -6,8 +6,6 @@ pass, O(n log n), and a value outside these bounds is certainly wrong. Values wi
 may still contradict each other. `judge` finds that by search.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from typing import Final

@@ -13,8 +13,6 @@ Snapshot isolation allows a cycle only if two anti-dependencies follow each othe
 al. 2005; Cerone and Gotsman 2016). Any other cycle with several of them is G-nonadjacent.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 The models `set` and `counter` demand linearizability, which gossip and CRDTs do not offer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import pairwise

@@ -35,8 +35,6 @@ Snapshot isolation also forbids that two writers of one list overlap, even if no
 Sources: Adya 1999; Kingsbury and Alvaro, "Elle: inferring isolation anomalies", VLDB 2020.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ the latest count (nil or 0 at first). So the counts give the only order to compa
 writes may break that: they are only counted, to show what the token prevents.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import accumulate
 from typing import Any, Final

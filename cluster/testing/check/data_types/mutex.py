@@ -10,8 +10,6 @@ before the other was answered. An acquire of unknown outcome holds nothing for c
 A hold that depends on a session may end at any time. Only a release that returns true proves that it lasted until then.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, NamedTuple

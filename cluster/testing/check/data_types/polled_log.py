@@ -10,8 +10,6 @@ recent. So a record that no poll shows is not known to be lost, and makes the ve
 do commits of which none is ever listed. The model `log` is stricter, since raftdeck's own log has dense offsets.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Iterator
 from itertools import pairwise

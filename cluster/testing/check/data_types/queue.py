@@ -15,8 +15,6 @@ A queue that delivers at least once may repeat a value, and may hide one until i
 counts as emptied only if a *final* dequeue found nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Final

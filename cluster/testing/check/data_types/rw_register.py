@@ -14,8 +14,6 @@ serial order exists, so the two strong levels pass only if `serial_order` finds 
 anomalies are explained in `list_append`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final

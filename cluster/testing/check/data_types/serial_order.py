@@ -14,8 +14,6 @@ is possible, without an alternative. The search is exact, and exponential only i
 transactions that overlap.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ only one order to compare with real time. The failures have the names of Jepsen'
 If an element is added twice, the first add that takes effect counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise

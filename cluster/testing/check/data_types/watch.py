@@ -8,8 +8,6 @@
 A watch that resumes, or that is told the progress, is just another read. So completeness covers both.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator

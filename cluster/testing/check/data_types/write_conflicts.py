@@ -12,8 +12,6 @@ Strongly connected components can run one after another. So only rivals within o
 and a history without write skew needs no search.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import combinations
 from typing import Final

@@ -1,7 +1,5 @@
 """Detects the format of a history and reads it."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Builds an event from its fields. All formats use it."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Hashable, Mapping

@@ -10,8 +10,6 @@ The formats are:
                without times, ranks are used; an open operation returns after all others
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Hashable, Iterator, Mapping

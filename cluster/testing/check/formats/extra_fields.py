@@ -5,8 +5,6 @@ error if it may hold the value, the key or the outcome: the event would then be 
 that it is not. A field that also appears beside a value is evidently not the value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

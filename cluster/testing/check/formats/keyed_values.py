@@ -1,7 +1,5 @@
 """Jepsen's tests of many objects write `[key value]` as the value. This splits the two."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Hashable
 from dataclasses import replace
 from typing import Final

@@ -11,8 +11,6 @@ This is our own reader because the one maintained library reads 2,700 lines a se
 (docs/contributing/adr/0008).
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Hashable, Iterable, Iterator

@@ -17,8 +17,6 @@ A Porcupine-style line is one operation: `{"ClientId", "Input", "Call", "Output"
 unknown.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -11,8 +11,6 @@ it resembles an event. A line that is no log message either is refused if an ope
 it and never ends, because the line may be that end.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterator
 from typing import Final

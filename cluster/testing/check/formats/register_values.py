@@ -1,7 +1,5 @@
 """Settles what the operations on a register mean, where histories of other tools differ."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

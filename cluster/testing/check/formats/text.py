@@ -1,7 +1,5 @@
 """Reads the text of a history in pieces, since it may be larger than the memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import BinaryIO, Final
 

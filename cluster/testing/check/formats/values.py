@@ -1,7 +1,5 @@
 """Values in a history. All are hashable, and some exist in EDN but not in JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import suppress
 from enum import Enum

@@ -1,7 +1,5 @@
 """The evidence that a history is not linearizable."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@ the search gives up this branch. Each value is checked only when it is overwritt
 few operations around it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Hashable, Sequence
 

@@ -11,8 +11,6 @@ All searches share the budget. Each gets a short time slice first and a longer o
 key does not hide a key that fails at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Hashable, Sequence

@@ -7,8 +7,6 @@ next state, or `ILLEGAL` if the action is impossible in this state.
 A new data type is a subclass of `Model` and a line in `judge.JUDGES`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections.abc import Hashable, Iterable, Sequence

@@ -5,8 +5,6 @@ completion. An open end means that the client got no answer. The numbers are the
 explains its answers. Red marks what this order cannot explain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

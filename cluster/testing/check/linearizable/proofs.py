@@ -7,8 +7,6 @@ up in the history, such as a write that was acknowledged before the read began.
 The verdict is known before this module runs. Not every failure has so short a proof.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from itertools import chain, islice
 from typing import Final, NamedTuple

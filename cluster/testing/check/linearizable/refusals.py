@@ -8,8 +8,6 @@ has claimed that the register held another value, and that is a read. Only a pro
 - No other attempt to change the register overlapped the refusal. Optimistic stores report such a conflict in the same way.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Hashable, Sequence

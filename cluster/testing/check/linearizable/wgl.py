@@ -27,8 +27,6 @@ While there is no alternative to return to, nothing is remembered.
 A search runs in slices, so that the searches of many keys can take turns.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ compare-and-set that expects nothing). Not every place is tried, so a failure ma
 (`NoWitness.complete`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -11,8 +11,6 @@ A write of unknown outcome can be left out if no operation read its value. Else 
 never completed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Draws a cycle of transactions: a row of boxes, and an arrow from the last back to the first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

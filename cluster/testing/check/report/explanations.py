@@ -1,7 +1,5 @@
 """Explains each kind of anomaly of the failed checks: which operations, when, on which node, near which fault."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

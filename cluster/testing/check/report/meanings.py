@@ -1,7 +1,5 @@
 """What the name of each anomaly means, for a reader who meets it for the first time."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _UNEXPECTED: Final = "An answer contains something that no client had sent."

@@ -1,7 +1,5 @@
 """The page of `raftdeck check --html`. It needs no script and no other file."""
 
-from __future__ import annotations
-
 from cluster.common.html.axis import LANE
 from cluster.common.html.page import render
 from cluster.testing.check.finding import Judgement, Verdict

@@ -1,7 +1,5 @@
 """Places the operations of a history in time, on nodes, and among the faults."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Sequence

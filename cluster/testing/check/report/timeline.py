@@ -3,8 +3,6 @@
 Each function takes the number of its first track, and returns its shapes and the number of the next free track.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ key is *duplicated* if its version is not 1, because every key was put once. A k
 *phantom*. The keys that the waves overwrite are judged by their versions, which count their puts.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass

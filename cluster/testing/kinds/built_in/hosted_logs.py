@@ -1,7 +1,5 @@
 """Checks the logs of nodes that run on other hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from cluster.common.exits import CommandError

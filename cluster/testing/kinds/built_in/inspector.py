@@ -1,7 +1,5 @@
 """The checks of raftdeck's own nodes that need the cluster: recovery, equal replicas, and intact logs."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Hashable
 from typing import ClassVar, Final

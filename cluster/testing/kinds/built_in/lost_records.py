@@ -1,7 +1,5 @@
 """Counts the records that `acks=1` has cost. Kafka loses them too, so the verdict stays `pass`."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

@@ -4,8 +4,6 @@ A test borrows the cluster, and returns it healed and judged. The next test with
 has been emptied. In every doubt the cluster is stopped and a new one starts, which costs only time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

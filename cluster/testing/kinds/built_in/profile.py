@@ -1,7 +1,5 @@
 """How a test runs, judges and reports raftdeck's own nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the keys of each replica back, for `cluster.testing.check.replicas` and for `audit`."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from typing import Final, NamedTuple

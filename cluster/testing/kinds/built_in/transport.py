@@ -1,7 +1,5 @@
 """Carries the requests of `workloads.requests` to raftdeck's own nodes."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any, Final
 

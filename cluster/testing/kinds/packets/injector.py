@@ -1,7 +1,5 @@
 """How faults reach the switch. The listeners on loopback still get the faults of clients, as proxies do."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import Final

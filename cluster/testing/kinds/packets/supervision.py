@@ -1,7 +1,5 @@
 """The supervisor keeps one switch running beside the hosts, and gives it orders without waiting."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

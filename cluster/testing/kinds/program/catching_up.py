@@ -1,7 +1,5 @@
 """Waits until the followers of a user's Raft have learned the leader's commit index."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Generator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Explains a failure on real processes, from the recorded messages and the statuses."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -8,8 +8,6 @@ Each key is written once, with its own number as the value. So every read has a 
 wrong one fails the step that saw it, whose hint can then name the rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass

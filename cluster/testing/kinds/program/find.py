@@ -1,7 +1,5 @@
 """Turns the value of `--bin` into a command. The launcher does this, before anything is started or stored."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Follows a user's nodes during a run: their mistakes, their output, and whether raftdeck keeps up with them."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """The checks and figures that come from what the hosts of a user's nodes have seen."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Nothing judges it, because the nodes may hold the state of an earlier start.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Shows what a user's nodes print and send while a test runs."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable
 from typing import Final

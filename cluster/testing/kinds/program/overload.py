@@ -5,8 +5,6 @@ in how they begin. A flood is far beyond ordinary traffic by the time that raftd
 raftdeck falls behind first.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

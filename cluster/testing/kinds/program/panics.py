@@ -1,7 +1,5 @@
 """Finds, in a program's stderr, an error that ends only one thread or task. The node then runs on, often in silence."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

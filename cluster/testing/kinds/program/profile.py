@@ -1,7 +1,5 @@
 """How a test runs, judges and reports a user's program."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, ClassVar, Final

@@ -5,8 +5,6 @@ a second execution of an earlier one would change, or that would change its answ
 describes the fields `session` and `seq`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count

@@ -1,7 +1,5 @@
 """The default scenario of a user's program, and the check that a scenario can say something about one."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The services live here because no fault of a node reaches the supervisor. Each h
 carries its guest's requests and its own reports as lines of `cluster.external.maelstrom.wire`.
 """
 
-from __future__ import annotations
-
 import resource
 from collections import deque
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Carries the requests of a workload to a user's nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

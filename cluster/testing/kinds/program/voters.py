@@ -1,7 +1,5 @@
 """What the statuses of a user's Raft say about its voters, for the steps that change them."""
 
-from __future__ import annotations
-
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from node.status.metrics import GroupSnapshot

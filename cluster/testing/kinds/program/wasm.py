@@ -1,7 +1,5 @@
 """Recognises a WebAssembly program, compiles it, and gives the command line that runs it as a node."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -7,8 +7,6 @@ directory, so that a node keeps its program when it loses its files. The supervi
 at its start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

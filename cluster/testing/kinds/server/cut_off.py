@@ -5,8 +5,6 @@ node off, the supervisor starts a new host in the same turn, so no other operati
 waits for `restart_s`, and then makes an ordinary later start. Any other exit remains a crash.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

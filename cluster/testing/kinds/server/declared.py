@@ -7,8 +7,6 @@ proof only means that the fault does not count. Nor does it count on a node wher
 An operator's action must be safe to interrupt, so its failed step also only means that it does not count.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@ A linearizable read waits until its member has caught up. So in a series of such
 whichever members answer. The keys and hashes are then compared at one fixed revision, which no later write changes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """The format of a recipe's `[faults.NAME]` and `[[start]]`, and their checks. Every mistake names its key."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Final, Literal

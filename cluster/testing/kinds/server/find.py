@@ -1,7 +1,5 @@
 """Turns the value of `--server` into a `Server`. The launcher does this, before anything is started or stored."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@ over in 0.3 s, so they are stretched. They also lose their faults of clocks, whi
 and their mixes lose the faults that a right server need not survive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final

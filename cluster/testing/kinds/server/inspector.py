@@ -1,7 +1,5 @@
 """The checks of real servers. raftdeck sees only their answers, their roles and their connections."""
 
-from __future__ import annotations
-
 import heapq
 import math
 import time

@@ -1,7 +1,5 @@
 """Finds the jars of an installed Kafka, and the Java that Kafka's own scripts would use."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the launcher does for a real server before the supervisor starts."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping, Sequence

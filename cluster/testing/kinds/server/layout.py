@@ -5,8 +5,6 @@
 Servers store each other's addresses, so the numbers stay the same from one `up` to the next.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

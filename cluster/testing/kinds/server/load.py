@@ -1,7 +1,5 @@
 """Where the knob `load` writes to on a real server."""
 
-from __future__ import annotations
-
 from cluster.emulator.load.etcd import EtcdTarget
 from cluster.emulator.load.live import Target
 from cluster.emulator.local import LocalCluster

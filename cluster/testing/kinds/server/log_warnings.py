@@ -3,8 +3,6 @@
 Each server has its own format and its own clock, so a line is dated by when it is read.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

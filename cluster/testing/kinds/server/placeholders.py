@@ -1,7 +1,5 @@
 """Fills the placeholders of a recipe for one node. No I/O."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import urlsafe_b64encode

@@ -1,7 +1,5 @@
 """What a real server decides in the plan of a test, with raftdeck's clients or with a user's."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.common.exits import UsageError

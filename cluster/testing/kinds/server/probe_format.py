@@ -1,7 +1,5 @@
 """The format of a recipe's probes, `[ready]` and `[role]`, and its checks. Every mistake names its key."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """How a test runs, judges and reports a real server."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """The supervisor's side of the proxies of real servers (`cluster.testing.kinds.server.host.proxy`)."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final

@@ -1,7 +1,5 @@
 """Runs the commands with which a test queries a node: a recipe's `[digest]` and `[version]`."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from typing import Final

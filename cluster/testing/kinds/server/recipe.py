@@ -1,7 +1,5 @@
 """The format of a recipe (docs/reference/recipes.md), and its checks. Every mistake names its key."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

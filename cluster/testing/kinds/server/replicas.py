@@ -1,7 +1,5 @@
 """Compares the replicas of real servers at the end of a run: by a recipe's `[digest]`, or through etcd's API."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final

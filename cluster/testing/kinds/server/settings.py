@@ -1,7 +1,5 @@
 """Turns the arguments of a test into a real server, and a real server back into options of `raftdeck test`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

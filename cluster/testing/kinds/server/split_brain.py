@@ -10,8 +10,6 @@ Only proven time counts, so a right program is never accused for what raftdeck s
 - One step adds at most `STEP_NS_MAX`, because the whole machine may have stood still between two looks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Waits for real servers to start. The error for one that does not shows its last lines."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """What the supervisor does for real servers: it reserves their ports, and waits until they are ready."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The format of a recipe with `[parts.NAME]` (docs/reference/recipes.md), and its checks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, NamedTuple

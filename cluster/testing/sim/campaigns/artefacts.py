@@ -1,7 +1,5 @@
 """The files for a failed seed: a small schedule, its trace, and a script that repeats it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

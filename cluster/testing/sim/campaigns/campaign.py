@@ -1,7 +1,5 @@
 """Runs many seeds, and reports each failure with the command that repeats it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from time import process_time

@@ -4,8 +4,6 @@ Version 2 has more faults and marks, and calls the mark RESTED by its present na
 `night.json` of version 1 continues in `night.v2.json`, and so do later campaigns with the same file.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from functools import lru_cache

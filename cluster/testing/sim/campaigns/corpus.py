@@ -13,8 +13,6 @@ If plans are drawn in another way, every seed gives another run. Then a replay l
 reaches, `minimal` removes seeds that reach nothing new, and new seeds replace them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ cut during recovery. All nodes must agree then. At the end every node loses its 
 as `wal verify` does, starts all nodes from what is left, and they must agree on the same state again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final

@@ -1,7 +1,5 @@
 """The whole campaign of a user's program, and its result as one check for a command that grades it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic

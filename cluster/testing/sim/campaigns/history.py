@@ -5,8 +5,6 @@ way. If two events have the same time, the invocation comes first; this claims l
 per key, because a register model can't express more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Defers Ctrl-C, so that a campaign ends between two runs and can still report what it has found."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

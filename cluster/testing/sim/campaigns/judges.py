@@ -16,8 +16,6 @@ may be missing later only if its client had the answer before the restore.
 If a node has lost unsynced writes, the judges first set aside the answers that this excuses (`checks.exposure`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -4,8 +4,6 @@ raftdeck cannot know which files a program loads, so it cannot send it. It compa
 names, and all code near them. A host may lack the latter, because a program that needs a missing file fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -5,8 +5,6 @@ progress file, the numbers of the finished chunks and their sum are saved every 
 next call runs only the missing chunks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Runs the seeds of a user's program, and confirms each failure in fresh processes."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import socket

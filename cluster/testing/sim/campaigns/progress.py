@@ -1,7 +1,5 @@
 """Reports the progress of a campaign, at most every few seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic
 from typing import Final

@@ -5,8 +5,6 @@ same way, which means with the same invariant or the same kind of exception. Thi
 plan are independent: each fault, operation and link has its own random stream (`wal.faults.draws`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from time import monotonic

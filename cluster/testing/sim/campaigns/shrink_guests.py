@@ -1,7 +1,5 @@
 """The passes with which `shrink.Search` makes the failing plan of a user's program small."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

@@ -6,8 +6,6 @@ A long campaign must reach every mark, because a simulator that never cuts a tai
 `Coverage.merge` returns how many combinations are new. A seed with a new one is worth keeping.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ request that switches them on. If a node loses unsynced data of a period, that p
 only if it was under way during a lossy period. Every other write must survive, also one from a period without a loss.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from node.raft.types import FOREVER

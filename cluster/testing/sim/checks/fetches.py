@@ -1,7 +1,5 @@
 """Tells a snapshot that crosses a narrow link slowly from one that never arrives."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

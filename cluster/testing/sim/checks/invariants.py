@@ -23,8 +23,6 @@ rule. "Raft" is the paper by Ongaro and Ousterhout (2014), "thesis" the one by O
 refers to names in etcd-io/raft's `etcdraft.tla`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -7,8 +7,6 @@ Batches carry the time of the leader, so the table also compares
 that time with the simulator's: no lease may expire before its whole time has really passed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Checks that no node acts on a setting of a log after its change was acknowledged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Set
 
 from cluster.client.dlog.writer import Position

@@ -10,8 +10,6 @@ known, one pass is enough, without a search:
   must be at least R, and higher than R if it changed something. For a read that may be old, R is as old.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A node must be able to keep what its messages promise: three rules of `invariants`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.testing.sim.checks.shadow_state import GroupPicture, Rule, name_of

@@ -1,7 +1,5 @@
 """What the checker knows about a group: a model of each node's disk, and what happened so far."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass, field

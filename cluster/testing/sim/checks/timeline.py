@@ -1,7 +1,5 @@
 """What the simulator knows of the cluster's past. A restore takes this back, together with the disks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile

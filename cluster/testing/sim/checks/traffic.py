@@ -1,7 +1,5 @@
 """Bounds the cost of a catch-up: a leader must not keep sending what a follower does not need."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -13,8 +13,6 @@ The checkers count an answer from a lost entry as unknown. A node that has appli
 snapshot contains the entry, the seed fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass
 

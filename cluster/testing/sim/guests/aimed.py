@@ -9,8 +9,6 @@ the next entry hides most mistakes of an installation.
 changes that never commit. Other faults affect the node that first uses new voters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Finds the cause of a simulated failure: in its messages, and in the faults that it needs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.external.maelstrom.rules import CATCH_UP

@@ -4,8 +4,6 @@ A program opts in if it sends `done` within the time limit of a step. Waiting th
 for all other programs. So after a short wait, the adapter lets the limit pass on virtual time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import tempfile

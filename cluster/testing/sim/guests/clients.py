@@ -1,7 +1,5 @@
 """Drives the workloads of `raftdeck test` and their scheduler on virtual time."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections import Counter

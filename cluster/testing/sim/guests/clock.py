@@ -1,7 +1,5 @@
 """The clock of one simulated node. It never runs backwards, and it keeps running while the node is down."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.testing.sim.world.heap import EventHeap

@@ -1,7 +1,5 @@
 """What all parts of one simulated run share: the plan, the time, the statuses, and the outcome so far."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final, NoReturn

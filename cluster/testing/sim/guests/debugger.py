@@ -1,7 +1,5 @@
 """The processes of a replay under a debugger. Time is virtual, so a stop of any length changes nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

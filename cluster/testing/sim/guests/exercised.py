@@ -1,7 +1,5 @@
 """Counts what the runs of a user's program have exercised, so that a pass says how much it is worth."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decides when the faults of a plan strike a user's nodes, and whom. `Outages` performs them."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -14,8 +14,6 @@ A message may be an encoded request if a request directly caused it, or if its t
 the sender may hold an unanswered request.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from typing import Final

@@ -4,8 +4,6 @@ A program may use new voters from their append or from their commit, in one step
 request without an answer may take effect at any later time. So everything here is a bound, and not a prediction.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Code that seldom runs has most of the bugs, and a fault at a random time almost 
 messages of each type are moments, and so are the first few times that a node uses `wal` in a new way.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -6,8 +6,6 @@ term. That is where most mistakes in a Raft first show. A right Raft has such ch
 (`cluster.testing.check.audit`) says that a rule is broken.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ client or a service. The draws of a link depend on the time, and not on the numb
 plan with one request less still loses and delays mostly the same messages, and can shrink.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol

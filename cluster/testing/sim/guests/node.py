@@ -1,7 +1,5 @@
 """One node of a user's program in the simulator. It does what `cluster.external.maelstrom.host` does on real time."""
 
-from __future__ import annotations
-
 import math
 import zlib
 from collections.abc import Callable

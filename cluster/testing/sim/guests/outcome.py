@@ -1,7 +1,5 @@
 """What one simulated run of a user's program leaves: its verdict, its figures, and its journal."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from cluster.external.maelstrom.journal import Incident, Step

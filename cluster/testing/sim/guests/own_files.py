@@ -5,8 +5,6 @@ the same, and every language and library is covered. A cut repeats from its seed
 program stands still: between two steps, or in the tracer's hook before a sync.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue

@@ -1,7 +1,5 @@
 """What `breakpoint()` calls in a user's Python program. It runs in that program, and imports nothing of raftdeck."""
 
-from __future__ import annotations
-
 import inspect
 import io
 import os

@@ -4,8 +4,6 @@ A schedule of version 1 lacks some fields, and replays unchanged. Without `"ring
 only two neighbours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal

@@ -10,8 +10,6 @@ that never ends. A start costs as much as hundreds of steps, so a process that o
 While the files of a node are watched, a step also stops before each of their syncs, so that a crash can come there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -1,7 +1,5 @@
 """The faults of a user's program as values, and the events for which they can wait."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Measures how long a step would have taken on an idle machine, so that load cannot change a verdict."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

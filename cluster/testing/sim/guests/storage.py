@@ -5,8 +5,6 @@ durable in the middle of it. So a power cut can strike before the data is safe, 
 A strict sync covers only the changes from before its beginning, which is all that a real disk promises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

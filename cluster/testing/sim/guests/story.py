@@ -1,7 +1,5 @@
 """Tells a run of a user's program: whole, or only the sentences that lead to its failure."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence

@@ -24,8 +24,6 @@ node that then votes again elects a second leader, which clients notice even if 
 leader is elected or cut off, the clients of some seeds briefly exceed their rate and read the latest write back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final

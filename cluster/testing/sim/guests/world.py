@@ -7,8 +7,6 @@ with all nodes, and its followers must catch up. The workload's final requests f
 Without a status, faults and clients follow the roles that the messages show.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Callable

@@ -19,8 +19,6 @@ Swapping two directories destroys nothing, and they are swapped back later. So i
 But nothing is damaged while a directory is in the wrong place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The real `ClientCore` on the simulated network. Each kind of simulated client adds a workload to it."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Protocol

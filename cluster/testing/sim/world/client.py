@@ -1,7 +1,5 @@
 """Simulated clients: a small workload of reads and writes on a few shared keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.client.types import GetResult, read_mode

@@ -1,7 +1,5 @@
 """The clocks of a simulated node."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.testing.sim.world.heap import EventHeap

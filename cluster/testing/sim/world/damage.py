@@ -5,8 +5,6 @@ asks `cluster.testing.sim.world.atlas` first. If a node must not be damaged now,
 so.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from enum import Enum

@@ -1,7 +1,5 @@
 """The emulated disks and NICs of real nodes, with events on the heap in place of their waits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from itertools import product
 

@@ -4,8 +4,6 @@ It can also damage stored data: `flip` flips bits, `wipe` empties the directory,
 content of two disks.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -4,8 +4,6 @@ They run the real `LogWriter` and `Reader`. `cluster.testing.check.log` judges w
 here, because no client can see them: a released batch has W durable copies, and at the end it has N.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Set
 from typing import Final, Protocol, cast

@@ -5,8 +5,6 @@ takes some time. After the last operation the node gets the results, and handles
 completions and messages arrive in varying orders, as in a real process.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

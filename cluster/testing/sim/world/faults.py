@@ -1,7 +1,5 @@
 """Plays a list of faults: decides which nodes each fault hits, and ends it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """The event queue: virtual time in ns, and one fixed order of events per seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any

@@ -1,7 +1,5 @@
 """A client that holds leases of keys: it grants, attaches, renews and revokes them, or lets them expire."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ Each is a short sequence of steps. Random single faults almost never have the sa
 hit one node in a fixed order, and a client must ask at the right moment (`cluster.testing.sim.world.probe`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from copy import deepcopy

@@ -4,8 +4,6 @@ Group 0 lags in two ways. It gets filler entries, so that a restarted node repla
 And from time to time one node receives none of its entries, or none of its messages.
 """
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 from msgspec.structs import replace

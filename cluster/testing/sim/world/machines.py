@@ -1,7 +1,5 @@
 """The hardware of a plan, and how a seed draws it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

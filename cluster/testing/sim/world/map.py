@@ -1,7 +1,5 @@
 """The replicated map for coroutines in a simulated world: the real `ClientCore` on the simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

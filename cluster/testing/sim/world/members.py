@@ -15,8 +15,6 @@ like lost disks.
 With `Plan.learners`, each such fault also adds a permanent learner. Later that one is promoted or removed, or it stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Protocol
 

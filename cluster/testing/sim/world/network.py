@@ -8,8 +8,6 @@ Clients have negative addresses. Their links lose and delay, but never reorder o
 definite only because a request arrives at most once, and ZeroMQ guarantees that.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ something arrived, became durable or is due. Only the interfaces are replaced: t
 replies, and the file system and driver below the log.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace

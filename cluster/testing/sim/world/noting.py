@@ -4,8 +4,6 @@ Each node has one message trace for all its lives, which is emptied at once. So 
 counts as having left when it reaches its receiver's socket, because only then is its fate certain.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any

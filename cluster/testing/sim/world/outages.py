@@ -1,7 +1,5 @@
 """The faults that need no knowledge of a node's program: deaths, pauses, cuts, noise and slow disks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """A plan is what one seed stands for: sizes, latencies, policies and the list of faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args

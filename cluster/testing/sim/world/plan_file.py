@@ -5,8 +5,6 @@
 `expect` says how the run is known to fail. It is only a note for the reader.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Changes of the sync policy in a running world: of single nodes between durable policies, and turns of the knob."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

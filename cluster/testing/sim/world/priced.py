@@ -5,8 +5,6 @@ its NIC, then travels, and then waits for the receiver's processor. One client k
 and takes no time. There are no faults and no snapshots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

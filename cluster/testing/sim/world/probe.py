@@ -4,8 +4,6 @@ The ordinary clients read a few times per second, from any node. A stale read ne
 within milliseconds after a write, so they almost never meet one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -10,8 +10,6 @@ A restore ends one timeline of the cluster and continues that of the copy, and e
 own log. A write may be missing only if its client had the answer before the restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum

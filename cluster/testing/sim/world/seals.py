@@ -1,7 +1,5 @@
 """Checks in a simulated world that a storage node keeps a seal which it has confirmed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Holds single messages back for several election timeouts, so that they arrive in another role or term."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.testing.sim.world.heap import EventHeap

@@ -4,8 +4,6 @@ A record that `Exposure` excuses may be gone, and its offset may be used again, 
 All other promises of the log hold as with syncs, and the group must get every record.
 """
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from typing import Final, Protocol

@@ -14,8 +14,6 @@ some node has lost unsynced data. Even then, no record may vanish once a consume
 every record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Protocol
 

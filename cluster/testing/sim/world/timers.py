@@ -3,8 +3,6 @@
 Each node gets timers of its own, at times of its own. That covers every order in which real nodes can learn of a change.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from node.config import Timers

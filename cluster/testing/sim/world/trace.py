@@ -1,7 +1,5 @@
 """Writes one aligned line per change of state; the same seed gives the same bytes."""
 
-from __future__ import annotations
-
 from node.raft.core import Core
 from node.raft.types import NodeId, Role
 

@@ -4,8 +4,6 @@ They run the real coordinators. A client may die at any moment. What it has sent
 goes on as a zombie.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 from collections.abc import Coroutine

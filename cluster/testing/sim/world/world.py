@@ -6,8 +6,6 @@ Now every client needs an answer to a last operation, all replicas must have app
 become quiet. `cluster.testing.sim.campaigns.judges` judges the run afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from cluster.testing.sim.checks.coverage import Coverage, CoverageWatch, Mark

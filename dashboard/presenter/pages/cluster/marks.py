@@ -1,7 +1,5 @@
 """Marks a chart of the last minute with faults, restarts, new leaders and changes of settings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

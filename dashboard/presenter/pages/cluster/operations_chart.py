@@ -1,7 +1,5 @@
 """The operations of a test's clients over the last minute, with their errors in a row below."""
 
-from __future__ import annotations
-
 from cluster.emulator.status.figures import short_number
 from cluster.emulator.status.traffic import ClientFigures
 from dashboard.presenter.pages.cluster.writes_chart import close_ceiling

@@ -8,8 +8,6 @@ writes          writes per second over the last minute, and their latency; in a 
 events   logs   the logs only while they have something to tell
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the chart of the first screen adds while clients read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.emulator.status.figures import Figures, short_number

@@ -4,8 +4,6 @@ Every row has the commit index, the batching and MB/s. Other columns give way to
 trouble stand out in inverse colours, and red is only for faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import compress
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ A watched server or program that reports no index or no entries shows the figure
 Real servers with a test's clients or on the packet switch show that traffic, and no tile that would stay empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Writes per second over the last minute, with their latency and marks for what has happened."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.status.figures import Figures, figures_of, short_number

@@ -1,7 +1,5 @@
 """The page of logs for a real Kafka: its controller, and the leader and in-sync replicas of each partition."""
 
-from __future__ import annotations
-
 from cluster.emulator.status import kafka
 from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.parts.panels import Column, table

@@ -1,7 +1,5 @@
 """The page of the distributed log: partitions, what still works, consumer groups, storage nodes, and copysets."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import lru_cache
 from itertools import product

@@ -1,7 +1,5 @@
 """What each node writes to its disk under a load of records, and which nodes are the sequencers."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from cluster.emulator.knobs.records import LOG

@@ -6,8 +6,6 @@ follow each other faster count as one, because nothing between them can be measu
 whether a difference counts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from statistics import median_low

@@ -1,7 +1,5 @@
 """The panel of knobs, made from `cluster.emulator.knobs.table`, and what a click on it means."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.emulator.kind.protocol import NodeKind

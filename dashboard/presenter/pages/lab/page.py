@@ -9,8 +9,6 @@ state               the policy in force, and the lost writes
 help                about the selected knob
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """A sweep: one figure over the values of a knob, as a curve with its spread and as a table."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Beside the chart, each part has a bar and a line that explains it. A narrow page
 panel of the full width.
 """
 
-from __future__ import annotations
-
 from itertools import accumulate
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A write from the dashboard on its way to the commit: which records carry it, and its progress in words."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """The page of messages: the nodes above a sequence diagram, and below it the selected line's fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

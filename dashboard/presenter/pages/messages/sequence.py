@@ -8,8 +8,6 @@ so do equal steps within several nodes. So an election among eleven nodes fits o
 Nothing here knows Raft, except the signs of a few kinds.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ The scales have fixed steps (1, 2, 5, …), so that they do not change all the t
 powers of two. They cover the last seconds, or the time since the start if no node has synced lately.
 """
 
-from __future__ import annotations
-
 from itertools import zip_longest
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The overview, a pane of a node's page: every column of the nodes, and below them logs, charts and events."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from dashboard.presenter.pages.overview.charts import chart_rows

@@ -4,8 +4,6 @@ In a slow or held cluster, a message moves by its own times. A fast cluster deli
 pictures. There, each link shows its most important recent message, and requests and replies move in turns.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from statistics import median

@@ -3,8 +3,6 @@
 The rows of a node depend only on the size and on the number of nodes, so nothing jumps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

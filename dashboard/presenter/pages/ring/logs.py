@@ -7,8 +7,6 @@
 A box is always one entry. If not all fit, those stay at which the logs differ, and … stands for the others.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import chain

@@ -3,8 +3,6 @@
 With a filter, as a lesson sets it, the messages are those of these kinds in the newest term and in its step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import dropwhile
 from typing import Final

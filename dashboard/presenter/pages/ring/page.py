@@ -5,8 +5,6 @@ for a projector: it gives the picture the room of the panes. A lesson for beginn
 explained yet (`View.hides`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The regions of the ring: a ground for each, and the round trips between them."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Final
 

@@ -3,8 +3,6 @@
 Nodes and links come from one frame, and messages from their records (`flights`).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence

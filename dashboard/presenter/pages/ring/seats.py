@@ -1,7 +1,5 @@
 """Where the ring has its nodes, its client and its links. That depends only on their number and the size."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from functools import lru_cache

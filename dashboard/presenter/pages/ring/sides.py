@@ -5,8 +5,6 @@ the wall stands where two sides meet. So the nodes keep their seats, and no link
 A point is half a cell, which is about square.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence, Set
 from functools import lru_cache

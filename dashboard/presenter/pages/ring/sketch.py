@@ -3,8 +3,6 @@
 Lines consist of Braille dots. A cell has 2×4 of them, so the dots are about equally far apart in both directions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import itemgetter

@@ -6,8 +6,6 @@
 A step is a request to the map or an append. Before step STEP it prints "halted", and waits for a line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """Retention, trims and repair while settings, members and transactions change, on real processes."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """The distributed log on real processes: one cluster for the short tests, and long ones with damage."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

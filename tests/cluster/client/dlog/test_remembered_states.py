@@ -1,7 +1,5 @@
 """A coordinator builds on the states that it has written. Others may have replaced them since."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 

@@ -4,8 +4,6 @@ The client is also the coordinator, and its state is in group 0. So the faults s
 of that group, and a node that has the data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Transactions over logs, consumer groups and Percolator, on real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

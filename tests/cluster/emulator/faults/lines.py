@@ -1,7 +1,5 @@
 """Input for a load that does not end."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.emulator.load.workload import Workload, read_input

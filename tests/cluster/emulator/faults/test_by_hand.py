@@ -1,7 +1,5 @@
 """Real processes at a slow pace, and driven by hand."""
 
-from __future__ import annotations
-
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor

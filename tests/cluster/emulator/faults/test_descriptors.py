@@ -1,7 +1,5 @@
 """A cluster whose processes may open 1,024 descriptors, and more connections than that."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -5,8 +5,6 @@ that it took effect; the last tests plant a node that acknowledges before it syn
 by a power cut, and not by a kill.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Callable, Iterator

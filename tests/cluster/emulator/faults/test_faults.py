@@ -1,7 +1,5 @@
 """Faults on a real cluster: each strikes, ends by itself, and gets along with the others."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

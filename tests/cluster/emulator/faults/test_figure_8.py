@@ -1,7 +1,5 @@
 """Figure 8 of the Raft paper on five real processes: the logs at each stage, and the record of messages."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -4,8 +4,6 @@ The classic stale read (etcd#20418): a leader that slept through its own deposit
 read requests in its inbox and believes that it still leads.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

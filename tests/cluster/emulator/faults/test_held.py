@@ -1,7 +1,5 @@
 """Held and slow messages, from a command to the frames that leave."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.common.exits import UsageError

@@ -4,8 +4,6 @@ Judged from outside (the client's answers against every replica's state) and fro
 logs (Raft figure 3: election safety; figure 2: term and vote are durable).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What each fault does to links and clocks, from its command to the frames that leave."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.common.exits import CommandError

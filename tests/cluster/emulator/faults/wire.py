@@ -1,7 +1,5 @@
 """The rules of a fault, and the frames that pass them."""
 
-from __future__ import annotations
-
 from cluster.emulator.faults.fault import ActiveFault, nodes_in
 from node.faults.rules import FaultRules, Rule
 from node.raft.types import GroupId, NodeId, Term

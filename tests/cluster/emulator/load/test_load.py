@@ -1,7 +1,5 @@
 """The load generator without a cluster: closed and open loop, how each ends, and what it reports."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The probe's times and its read-back, without a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Workload sources: order, keys, totals, rounds, errors."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import tracemalloc

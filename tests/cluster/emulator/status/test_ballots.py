@@ -1,7 +1,5 @@
 """Votes, refusals and repairs as events, and as lines of `leader why` (`cluster.emulator.status.ballots`)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """`raftdeck leader why`, and the words of an election (`cluster.emulator.status.elections`)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

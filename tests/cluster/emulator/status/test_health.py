@@ -1,7 +1,5 @@
 """Who counts as healthy over time, and what `status --wait` makes of it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Health and the lying disk on real processes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Rates from what is remembered of each node's answers."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

@@ -1,7 +1,5 @@
 """Messages of an election."""
 
-from __future__ import annotations
-
 from cluster.emulator.status.messages import MessageRecord
 
 

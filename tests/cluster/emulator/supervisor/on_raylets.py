@@ -1,7 +1,5 @@
 """Nodes and seeds on a Ray cluster of three raylets. `test_hosts.py` runs these tests in namespaces."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A Ray cluster in namespaces. Each raylet is a host with its own network, disk and, if possible, clock."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """What `--on` does before it needs Ray, and the parts of it that are pure."""
 
-from __future__ import annotations
-
 import fcntl
 import signal
 import sys

@@ -1,7 +1,5 @@
 """What a cluster costs that nobody uses: five nodes, ten seconds after their first leader."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

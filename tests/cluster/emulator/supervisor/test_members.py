@@ -1,7 +1,5 @@
 """When the nodes that leave may stop."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from dataclasses import replace

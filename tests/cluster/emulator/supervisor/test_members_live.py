@@ -1,7 +1,5 @@
 """Nodes that join, leave and replace each other in a real cluster, while clients write."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """What the observer tells of disk faults, and which moment its frames show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from math import inf

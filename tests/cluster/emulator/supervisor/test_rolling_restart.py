@@ -1,7 +1,5 @@
 """Planned stops hand the leadership over first, so that no client notices a rolling restart."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Nobody but the owner of a cluster can talk to it, and its key is in no output."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Groups for logs take no part in a change of the members until they are used, and then begin safely."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What looking costs the nodes: an answer for each frame, and a request a second."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

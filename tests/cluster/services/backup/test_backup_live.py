@@ -1,7 +1,5 @@
 """Backups of running clusters, and clusters that lost most of their nodes for good."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

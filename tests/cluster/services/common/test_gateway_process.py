@@ -1,7 +1,5 @@
 """A port shares the fate of its node, for both APIs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

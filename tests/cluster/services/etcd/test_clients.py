@@ -1,7 +1,5 @@
 """etcd's API and model on real processes: one cluster for the short tests, and long ones with faults."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The same commands of etcdctl go to the pinned etcd and to raftdeck. Every field of every answer is compared."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

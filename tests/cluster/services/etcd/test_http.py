@@ -1,7 +1,5 @@
 """HTTP on an etcd port, and the services beside KV. The expected shapes are those of etcd 3.6."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """What a port accepts and refuses, and what `--no-strict` lifts. No process runs: the member is a machine in memory."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The watches of a port, over a real state machine and its parked reads. No time passes."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from itertools import count

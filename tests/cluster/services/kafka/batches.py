@@ -1,7 +1,5 @@
 """Record batches and error codes of Produce."""
 
-from __future__ import annotations
-
 from kafka import errors
 from kafka.record.memory_records import MemoryRecordsBuilder
 

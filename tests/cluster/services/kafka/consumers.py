@@ -1,7 +1,5 @@
 """Real Kafka consumers."""
 
-from __future__ import annotations
-
 import contextlib
 
 import confluent_kafka as confluent

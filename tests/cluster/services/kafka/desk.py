@@ -1,7 +1,5 @@
 """Produce with a real sequencer in virtual time."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from types import SimpleNamespace
 

@@ -3,8 +3,6 @@
 python -m tests.cluster.services.kafka.kafka_copier LIBRARY SERVERS NAME
 """
 
-from __future__ import annotations
-
 import faulthandler
 import signal
 import sys

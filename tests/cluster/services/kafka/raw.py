@@ -1,7 +1,5 @@
 """Sends single Kafka requests to one broker."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Kafka's requests for topics, configs and the cluster."""
 
-from __future__ import annotations
-
 import secrets
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Produce in virtual time: `acks=1`, and the codec of a batch."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

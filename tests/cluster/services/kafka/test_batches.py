@@ -1,7 +1,5 @@
 """The decoder of produced records, against the encoders of `kafka-python`."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -3,8 +3,6 @@
 kcat ends if all brokers are down. So its gateway stays.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Kafka's API, with unmodified clients: kafka-python, confluent-kafka (librdkafka) and kcat."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import socket

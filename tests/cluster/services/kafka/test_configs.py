@@ -1,7 +1,5 @@
 """The configs of Kafka's topics, and the settings of a log that follow from them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

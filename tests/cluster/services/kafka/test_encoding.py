@@ -1,7 +1,5 @@
 """The batches for consumers, read by the decoder of kafka-python."""
 
-from __future__ import annotations
-
 import pytest
 from kafka.record.memory_records import MemoryRecords
 

@@ -1,7 +1,5 @@
 """Fetch, ListOffsets and OffsetForLeaderEpoch, request by request, against Kafka's rules."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time

@@ -1,7 +1,5 @@
 """Kafka's groups and transactions: static members, the requests of administrators, and deposed coordinators."""
 
-from __future__ import annotations
-
 import secrets
 
 import confluent_kafka as confluent

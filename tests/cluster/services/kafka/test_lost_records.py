@@ -1,7 +1,5 @@
 """What happens to records when brokers end."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Producer
 from kafka.protocol.consumer import FetchRequest

@@ -1,7 +1,5 @@
 """The rules of Kafka's classic group protocol, with a clock that the test moves."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -4,8 +4,6 @@ librdkafka answers OUT_OF_ORDER_SEQUENCE_NUMBER with a new epoch, in which it re
 So only a real gap may get that code.
 """
 
-from __future__ import annotations
-
 import pytest
 from kafka import errors
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Produce on real brokers, when batches fail."""
 
-from __future__ import annotations
-
 import logging
 import time
 from concurrent.futures import ThreadPoolExecutor

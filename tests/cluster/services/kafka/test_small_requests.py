@@ -1,7 +1,5 @@
 """Which Produce requests the event loop of a gateway decodes itself, and which go to a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

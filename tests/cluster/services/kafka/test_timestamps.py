@@ -1,7 +1,5 @@
 """What the times in records mean for retention and ListOffsets, and who sets them."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 

@@ -6,8 +6,6 @@ Each seed writes a table, often with the ends of each type's range, as a directo
 the extra files that writers leave. It writes another table to a log, of which none, a part or all is archived.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import itertools

@@ -1,7 +1,5 @@
 """A cluster with the log `log`, an archiver that the test steps, and a warehouse."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

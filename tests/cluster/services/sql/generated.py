@@ -4,8 +4,6 @@ DuckDB computes with 128-bit integers here, so it knows the exact result also wh
 We may refuse a query only if it can leave a type's range, and only with an error that says so.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from datetime import date, datetime

@@ -4,8 +4,6 @@ A step is the moment before or after a call that changes a file, the catalog or 
 a segment, half of the file is there. It ends with 0 if it has no work left.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

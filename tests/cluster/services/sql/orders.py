@@ -1,7 +1,5 @@
 """Numbered JSON records, and how tests write, archive and query them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

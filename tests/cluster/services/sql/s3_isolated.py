@@ -1,7 +1,5 @@
 """The tests that start an S3 client. `test_s3` runs them in a network namespace that has only loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import os

@@ -1,7 +1,5 @@
 """SeaweedFS as an S3 server, for a process in a network namespace that has only loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """The parts of the analytics that need no cluster: columns, our clauses, and the streaming operators."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """A log that was written with the registry's Avro has columns. `fastavro` encodes, as it does for Confluent's client."""
 
-from __future__ import annotations
-
 import io
 import json
 from decimal import Decimal

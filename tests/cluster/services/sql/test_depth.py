@@ -1,7 +1,5 @@
 """A query that is too deep for the engine's stack is refused, and the deepest allowed ones run."""
 
-from __future__ import annotations
-
 import bisect
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Directories as tables, as other programs and people leave them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from datetime import date, datetime

@@ -1,7 +1,5 @@
 """A query of a file with doubtful cells is right, or refused with a remedy that works."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

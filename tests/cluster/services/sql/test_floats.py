@@ -1,7 +1,5 @@
 """-0.0 equals 0.0, and a NaN equals every other, wherever a query compares them. DuckDB is the oracle."""
 
-from __future__ import annotations
-
 import math
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The archiver and views under changed settings, new logs, lost records and wrong clocks."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

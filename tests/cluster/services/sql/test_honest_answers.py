@@ -1,7 +1,5 @@
 """An answer is complete and current, or it says why it may not be. The logs of a view are guarded."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """The types of a log's columns follow all its values, wherever the records are, as those of a file do."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

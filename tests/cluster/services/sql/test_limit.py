@@ -1,7 +1,5 @@
 """A query that only wants some rows of a log does not read all of it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The archive, SQL, search, views and telemetry, on real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

@@ -1,7 +1,5 @@
 """A value that does not fit its column widens the column, or makes its readers fail."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

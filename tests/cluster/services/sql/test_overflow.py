@@ -1,7 +1,5 @@
 """Arithmetic gives the exact result or an error, with the names and types that the engine gives it."""
 
-from __future__ import annotations
-
 import threading
 from datetime import date, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The forms that the engine answers wrongly give DuckDB's rows, or are refused with a remedy."""
 
-from __future__ import annotations
-
 import subprocess
 from collections import Counter
 from random import Random

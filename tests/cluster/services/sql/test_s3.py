@@ -1,7 +1,5 @@
 """Tables on S3. Only `s3_isolated` starts a client; here the library and the network are replaced."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

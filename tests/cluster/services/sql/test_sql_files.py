@@ -1,7 +1,5 @@
 """CSV and JSON lines as tables, in the forms in which people save them; and CSV as a result."""
 
-from __future__ import annotations
-
 import bz2
 import contextlib
 import gzip

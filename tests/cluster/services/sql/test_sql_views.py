@@ -1,7 +1,5 @@
 """A view of a query has the rows that the query gives over the log."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

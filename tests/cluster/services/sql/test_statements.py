@@ -1,7 +1,5 @@
 """Scripts of several queries, a query that is stopped, and the forms of a result."""
 
-from __future__ import annotations
-
 import csv
 import io
 import os

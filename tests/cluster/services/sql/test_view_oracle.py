@@ -3,8 +3,6 @@
 python -m tests.cluster.services.sql.test_view_oracle 1000 30    # seeds from 1000 on, for 30 minutes
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A key-value store without processes."""
 
-from __future__ import annotations
-
 from cluster.client.types import GetResult, RangeResult
 from node.kv import commands
 from node.kv.model import KeyValue

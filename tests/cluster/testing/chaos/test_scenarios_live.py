@@ -1,7 +1,5 @@
 """Scenarios on real processes, the pytest plugin, and the presenter's scripts."""
 
-from __future__ import annotations
-
 import json
 import re
 import statistics

@@ -1,7 +1,5 @@
 """The judges of watches and locks: each law fails once."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.testing.check.data_types.lock import check_locks

@@ -1,7 +1,5 @@
 """The judge of logs names each promise that a history breaks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs small programs under an adapter."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

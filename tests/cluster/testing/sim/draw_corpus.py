@@ -4,8 +4,6 @@ Needed when a change of the plans or of the product gave the seeds other stories
 seed 1 on, and the fewest seeds that reach together what all of them did are written to corpus.json.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """Builds native programs, and runs them under their adapter."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Ordinary Python and JavaScript programs run unchanged on virtual time, or are told why they cannot."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The simulator with compressed batches: crashes, torn writes and leader changes, as without."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

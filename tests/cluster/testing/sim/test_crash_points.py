@@ -4,8 +4,6 @@ Every point is a seed: at the end the states are equal, nothing that was acknowl
 the logs are intact, after a second death of the same node, and after the lights went out.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -3,8 +3,6 @@
 `test_new_seeds.py` runs the seeds from 1 on of each profile.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

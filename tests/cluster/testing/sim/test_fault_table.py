@@ -1,7 +1,5 @@
 """The table of faults is true for the simulator, and nothing is approximated in silence."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator's faults for rare bugs in a user's program: bare majorities, crash points, clocks and copies."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import replace

@@ -3,8 +3,6 @@
 With `-rP`, each test says what caught its mutant, and how soon. `tests.planted.reference_mutants` lists the survivors.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """A user's program on virtual time: the same seed gives the same run, and only fair demands are made."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Nodes are added, removed and replaced while clients work and other faults strike."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

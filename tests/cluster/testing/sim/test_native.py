@@ -1,7 +1,5 @@
 """The adapter for native programs, with small programs in C and C++. test_rust.py has those in Rust."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

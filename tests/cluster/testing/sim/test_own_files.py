@@ -1,7 +1,5 @@
 """Simulated power cuts reach a program's own files, and the same seed gives the same run."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

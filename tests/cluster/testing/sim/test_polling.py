@@ -1,7 +1,5 @@
 """Programs that never sleep run on virtual time. Any program has a scratch directory, and shows its last output."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from dataclasses import replace

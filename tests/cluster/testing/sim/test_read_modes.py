@@ -3,8 +3,6 @@
 Clients still reach these nodes, and keep asking them as long as they answer.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import PropertyMock, patch
 

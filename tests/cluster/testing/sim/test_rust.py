@@ -1,7 +1,5 @@
 """Unchanged programs in Rust under the native adapter. The first build downloads their crates."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A simulator's schedule on real processes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

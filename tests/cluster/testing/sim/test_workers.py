@@ -1,7 +1,5 @@
 """The processes of a campaign end with it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

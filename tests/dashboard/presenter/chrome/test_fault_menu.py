@@ -1,7 +1,5 @@
 """The fault menu says what each fault would leave, or why it does not apply."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cluster.emulator.faults.table import ACTIONS

@@ -1,7 +1,5 @@
 """A failover stays on the first screen: in the events, in the chart, and for a dashboard that opens late."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

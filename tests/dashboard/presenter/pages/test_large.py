@@ -1,7 +1,5 @@
 """From the back of a room: the large view, slow timers, and words that no screen size may cut."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from types import SimpleNamespace

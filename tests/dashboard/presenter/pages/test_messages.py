@@ -1,7 +1,5 @@
 """The page of messages: what it draws, and what its keys do."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

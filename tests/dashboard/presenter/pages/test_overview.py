@@ -1,7 +1,5 @@
 """The overview's charts have fixed scales, and show what is unknown."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cluster.emulator.status.symbols import UNKNOWN

@@ -1,7 +1,5 @@
 """The page of one log shows its frames, its fsyncs, and what is durable."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """An event shows its cause and its measured effect."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

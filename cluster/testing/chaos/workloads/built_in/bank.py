@@ -1,7 +1,5 @@
 """The workload bank."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from random import Random
 from typing import ClassVar, Final

@@ -1,7 +1,5 @@
 """The workload cas."""
 
-from __future__ import annotations
-
 from random import Random
 
 from cluster.testing.chaos.workloads.base import Routine

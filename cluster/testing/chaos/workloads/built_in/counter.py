@@ -1,7 +1,5 @@
 """The workload counter."""
 
-from __future__ import annotations
-
 from random import Random
 
 from cluster.client.types import GetResult

@@ -1,7 +1,5 @@
 """The workload files."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """The workload list-append."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from random import Random
 

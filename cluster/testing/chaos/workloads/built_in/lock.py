@@ -1,7 +1,5 @@
 """The workload lock."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 from typing import Final

@@ -1,7 +1,5 @@
 """The workload percolator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

@@ -1,7 +1,5 @@
 """The workload register."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 from random import Random
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """The workload set."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

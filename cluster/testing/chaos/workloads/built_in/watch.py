@@ -1,7 +1,5 @@
 """The workload watch."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Hashable
 from random import Random

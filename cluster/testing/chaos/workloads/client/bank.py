@@ -1,7 +1,5 @@
 """The workload bank, for a user's client. Its `setup` creates the accounts, and the first reads show them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -11,8 +11,6 @@ while the holder can still prove its claim. So:
   because a lost write and a split brain strike the newest state.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

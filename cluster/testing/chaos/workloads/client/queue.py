@@ -7,8 +7,6 @@ hold that value and others back for any time. So this probe is not in the histor
 makes the verdict unknown. It is a failure only if the user has declared `redelivery_s`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The workload broadcast."""
 
-from __future__ import annotations
-
 from cluster.testing.chaos.workloads.base import Client, Exchange, SetUpError
 from cluster.testing.chaos.workloads.guest.g_set import GSet
 from cluster.testing.chaos.workloads.messages import Request, array, outcome_of

@@ -1,7 +1,5 @@
 """The workload g-counter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cluster.testing.chaos.workloads.base import Client, Routine

@@ -1,7 +1,5 @@
 """The workload g-set."""
 
-from __future__ import annotations
-
 from cluster.testing.chaos.workloads.base import Client
 from cluster.testing.chaos.workloads.messages import array
 from cluster.testing.chaos.workloads.simple import Converging

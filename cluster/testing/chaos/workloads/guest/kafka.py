@@ -1,7 +1,5 @@
 """The workload kafka: clients send to logs, poll the keys that are assigned to them, and commit."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -4,8 +4,6 @@ No value is written twice, so a stale read cannot look right by chance. A read t
 answer like any other, so a node that has forgotten a key is caught.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The workload pn-counter."""
 
-from __future__ import annotations
-
 from cluster.testing.chaos.workloads.base import Client
 from cluster.testing.chaos.workloads.guest.g_counter import GCounter
 

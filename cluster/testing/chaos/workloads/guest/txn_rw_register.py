@@ -1,7 +1,5 @@
 """The workload txn-rw-register: transactions of reads and of unique writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Hashable, Sequence
 from dataclasses import replace

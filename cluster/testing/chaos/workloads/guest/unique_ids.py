@@ -1,7 +1,5 @@
 """The workload unique-ids."""
 
-from __future__ import annotations
-
 from cluster.testing.chaos.workloads.base import Client
 from cluster.testing.chaos.workloads.messages import Request
 from cluster.testing.chaos.workloads.simple import Answering

@@ -1,7 +1,5 @@
 """Runs a workload's file, and reports each of its mistakes with the file's name and a line."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import sys

@@ -1,7 +1,5 @@
 """The values that the functions of a workload's file get. The file needs these names only for type hints."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Judges a history by the class `Model` and the function `judge` of a workload's file."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Generator, Hashable, Iterator, Mapping

@@ -4,8 +4,6 @@ The search needs states that never change and can be compared. So each step runs
 two objects are the same state if their attributes are equal. Every step is computed once.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 from collections import deque

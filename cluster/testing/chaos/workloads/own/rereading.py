@@ -9,8 +9,6 @@ one unanswered read. The run fails only if a problem remains. Without a `Model`,
 of `final` are repeated, so that a cache may forget what `final` has put into it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 

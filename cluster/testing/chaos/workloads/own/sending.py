@@ -4,8 +4,6 @@ In the history, the value of an invocation is the request without its type; null
 of `final` has "final" instead, or ["final", fields]. The reads of `rereading` have marks of their own.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Hashable, Iterator

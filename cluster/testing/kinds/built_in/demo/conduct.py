@@ -3,8 +3,6 @@
 The headless demo and the one on the dashboard differ only in who decides when the next step begins.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Gathers the evidence of a demo, which a person may pause, suspend or disturb at any time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """What `raftdeck demo` prints at its end, as text or as JSON: the judged checks, and the demo's own figures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ After each command, the tour checks the state of the processes with the kernel, 
 the next write is acknowledged.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence

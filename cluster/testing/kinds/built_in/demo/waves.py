@@ -4,8 +4,6 @@ The writer's keys stay in memory, so it cannot write many bytes. These keys take
 demo runs. Only one request is under way, so a busy machine gets less load, and an outage leaves no backlog.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

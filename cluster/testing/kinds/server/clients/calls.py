@@ -4,8 +4,6 @@ The workloads accept any value in a reply, because a node that invents one is wr
 place of 7 is a missing conversion, and must not count as an element that the server has lost.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple

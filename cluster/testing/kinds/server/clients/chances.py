@@ -5,8 +5,6 @@ queue   for each kind of fault, a value went in before one, and came out after i
 bank    transfers overlapped each other and reads, and a final read was answered
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise

@@ -3,8 +3,6 @@
 After an error, the client gets `init` again before its next request, so a user writes no code to reconnect.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The test of a real server through a user's client."""
 
-from __future__ import annotations
-
 from functools import cached_property
 
 import msgspec

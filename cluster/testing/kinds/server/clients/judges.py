@@ -1,7 +1,5 @@
 """Judges the history of a user's client as that of a user's nodes, but does not blame the server for the client."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any, Final

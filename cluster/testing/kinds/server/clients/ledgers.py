@@ -1,7 +1,5 @@
 """How the knob `load` writes a unique number with the requests of a workload, and finds it again. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 

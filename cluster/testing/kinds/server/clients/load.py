@@ -5,8 +5,6 @@ that acknowledges a marker, beginning with the leader. When a read there shows t
 an acknowledged number that stays away is lost. As for Kafka, only the sum of the versions is exact.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections import Counter, deque

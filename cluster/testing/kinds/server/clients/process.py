@@ -1,7 +1,5 @@
 """One process of a user's client. It gets a line of JSON, and answers with one."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

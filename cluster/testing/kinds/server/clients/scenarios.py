@@ -1,7 +1,5 @@
 """Gives a scenario the workload of a user's client."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Carries the requests of a workload through a user's client to a real server."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

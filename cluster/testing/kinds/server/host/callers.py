@@ -4,8 +4,6 @@ All nodes share one address, so only the owner of a socket tells them apart. A p
 in the session of that node's host, or if its parent belongs to the node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Iterator

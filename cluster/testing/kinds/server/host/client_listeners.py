@@ -9,8 +9,6 @@ While a link of the node is cut, the filters that other nodes can reach are shut
 spares. On the packet switch, and outside the servers' private loopback, only clients call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@
 metrics then still tell the role and the indexes, but not the term.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -5,8 +5,6 @@ has failed two checks in a row, or has been silent for long. In between it is ne
 freeze of a node also spoils the check that was under way, and a slow check is no late check.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

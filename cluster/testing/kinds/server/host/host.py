@@ -4,8 +4,6 @@ One event loop serves the admin channel and the proxy, and a thread asks the ser
 delays neither. The host ends as soon as one command of the recipe ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

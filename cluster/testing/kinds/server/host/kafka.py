@@ -3,8 +3,6 @@
 Only the active controller answers `DescribeQuorum`. The others tell their term and leader in the file `quorum-state`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Turns the rules of the group `net` into shapers for streams, and counts their strikes."""
 
-from __future__ import annotations
-
 import mmap
 from collections import Counter
 from collections.abc import Iterable

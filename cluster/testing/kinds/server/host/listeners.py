@@ -1,7 +1,5 @@
 """Where a host reaches a port of its own server. In a namespace, that may be the node's address or loopback."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from cluster.common.files.endpoints import HOST

@@ -1,7 +1,5 @@
 """Reads the status of any server, with the `[ready]` and `[role]` of its recipe."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import socket

@@ -1,7 +1,5 @@
 """The processes of one real server. They end with their host."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import os

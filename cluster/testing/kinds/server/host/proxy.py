@@ -21,8 +21,6 @@ node is cut. It may also have been a client, so client faults affect it, but do 
 `jitter` and `bandwidth` miss such a connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -4,8 +4,6 @@ Each side sees what the other did: bytes, back pressure, a half close, or a rese
 ends as if it were complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

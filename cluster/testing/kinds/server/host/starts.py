@@ -7,8 +7,6 @@ ready, because a missing node may be the most advanced. All hosts then see the s
 A node that has never been ready has nothing to join, so it says `runs` only once it is, unless it founds the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -4,8 +4,6 @@ Hosts tell each other how far they are with empty files in the run directory, su
 until the cluster is down, so a node that restarts during a fault waits for nobody.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -8,8 +8,6 @@ Such a caller need not wait a second until it repeats its SYN. The filter connec
 and TCP joins the two attempts into one connection (simultaneous open, RFC 9293 §3.5). None of this needs root.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -4,8 +4,6 @@ The listeners are bound before the move, on the machine and in the clients' name
 Its connection goes on inside the node's namespace, so it does not pass the switch. The listener books the node's NIC.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from cluster.external.proxy.guard import Guard

@@ -5,8 +5,6 @@ An adapter that meets something it cannot simulate writes a line to stderr, and 
 begins with `cluster.external.maelstrom.program.ADAPTER_ERROR`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -8,8 +8,6 @@ If the first message has no `now`, the program runs on real time. This file impo
 because a replay starts it again for each life of a node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -14,8 +14,6 @@ slow disk too. If the only fault of a node is a full disk, the core may write un
 next 20 s, the node may get each snapshot twice, and the first piece eight times.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal, get_args
 

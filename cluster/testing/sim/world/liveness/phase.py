@@ -5,8 +5,6 @@ A cluster that heals completely can hide an outage, because the returning nodes 
 must then complete in time, and the terms must stop rising.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """The client of the map in the liveness phase."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import count
 from typing import Final

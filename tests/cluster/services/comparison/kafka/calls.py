@@ -1,7 +1,5 @@
 """Kafka's requests as values. Most name one partition, so that an answer has one outcome."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from kafka.record.default_records import DefaultRecordBatchBuilder

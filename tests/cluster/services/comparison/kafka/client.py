@@ -1,7 +1,5 @@
 """Sends the requests of a story to the brokers of one cluster, and notes the answers."""
 
-from __future__ import annotations
-
 import random
 import socket
 

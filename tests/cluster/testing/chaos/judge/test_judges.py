@@ -1,7 +1,5 @@
 """Each workload and each judge of a run passes what is right, and fails what is wrong."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Settings that need the ports of etcd or Kafka, on a cluster that would have none."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.common.exits import Exit, UsageError

@@ -1,7 +1,5 @@
 """The steps of a story, without processes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads the sequence diagrams of a report."""
 
-from __future__ import annotations
-
 import re
 from itertools import count
 

@@ -1,7 +1,5 @@
 """The sequence diagrams and the terms in the report of a run."""
 
-from __future__ import annotations
-
 import html
 import re
 

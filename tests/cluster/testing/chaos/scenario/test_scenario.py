@@ -1,7 +1,5 @@
 """Scenario files, and `raftdeck test` in the simulator."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """The parts of the demo: plan, tour, verification, report."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

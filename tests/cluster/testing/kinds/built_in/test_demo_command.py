@@ -1,7 +1,5 @@
 """`raftdeck demo` as a person starts it: real processes, real faults, everything read back."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Recognises a native program, and finds out before it runs whether the adapter can control it."""
 
-from __future__ import annotations
-
 import functools
 import mmap
 import os

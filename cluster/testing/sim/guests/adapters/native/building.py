@@ -3,8 +3,6 @@
 Each file appears through a rename. So parallel builds need no lock, and an interrupted one leaves nothing in use.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib
