@@ -6,14 +6,14 @@ from itertools import chain
 from typing import Final
 
 from node.engines.index import KeyIndex
-from node.engines.protocol import Change, Engine, EngineStats, Row, V
+from node.engines.protocol import Change, Engine, EngineStats, Row
 
 COLLECTED_KEYS_MAX: Final = 50_000
 """Python's garbage collector would visit each key of a new copy in its next pass, which stops the node for
 200 ms per million keys. So it is told to ignore larger copies (`gc.freeze`)."""
 
 
-class MemoryEngine(Engine[V]):
+class MemoryEngine[V](Engine[V]):
     """See `Engine`. Nothing outlives the process."""
 
     def __init__(self) -> None:

@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -10,11 +10,10 @@ from node.exits import NodeExit, StartError
 
 FORMAT: Final = 1
 """Of an engine's directory: the records in it, and the files of the ledger."""
-V = TypeVar("V")
 
-Change = tuple[bytes, V | None]
+type Change[V] = tuple[bytes, V | None]
 """A key and its new value. None deletes the key."""
-Row = tuple[bytes, V | None, int]
+type Row[V] = tuple[bytes, V | None, int]
 """A change in a snapshot, with the `time_ms` of its batch."""
 
 
@@ -32,7 +31,7 @@ class EngineStats(msgspec.Struct, frozen=True):
     written_bytes: int = 0
 
 
-class Engine(ABC, Generic[V]):
+class Engine[V](ABC):
     """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`.
 
     On a disk, any buffer counts as its bytes, and a wrong argument raises TypeError or ValueError before

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row, V
+from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
 from node.kv.model import Access, Alarm, Item, KeyEvent, Value, pack
 
 ITEMS: Final = b"k"
@@ -95,7 +95,7 @@ def whole_table(engine: Engine[Any], table: bytes) -> list[Any]:
     return [record for _, record in engine.scan(table, bytes([table[0] + 1]))]
 
 
-def overlaid(
+def overlaid[V](
     rows: Iterator[tuple[bytes, V]], changes: Mapping[bytes, V | None], start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, V | None]]:
     """Return the ordered `rows` from `start` to `end` with `changes` applied. A change to None deletes its key.

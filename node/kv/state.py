@@ -16,7 +16,7 @@ import heapq
 from collections.abc import Generator, Iterator, Sequence
 from itertools import chain, islice, repeat
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -54,8 +54,7 @@ _FOUND_AT_ONCE: Final = 64
 """Keys that a delete reads before it counts its work. Their values have at most 64 MiB."""
 _ATTACHED: Final = Attached()
 
-_T = TypeVar("_T")
-Steps = Generator[None, None, _T]
+type Steps[T] = Generator[None, None, T]
 """Work that yields where it may pause, and then returns its result."""
 Rows = Iterator[tuple[bytes, Any]]
 """Names in the engine with their records, in order. The reader skips a row with None (`overlaid`)."""

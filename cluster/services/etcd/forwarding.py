@@ -12,7 +12,7 @@ etcd's member (etcdserver/v3_server.go) has three ways, and each has its own err
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from grpc import StatusCode
 
@@ -27,8 +27,6 @@ from node.kv.commands import Operation
 from node.kv.outcomes import Outcome
 from node.raft.types import NO_NODE, NodeId
 from node.wire.client import Status
-
-T = TypeVar("T")
 
 _RETRY_S: Final = 0.05
 _LEADER_GONE: Final = (Status.UNREACHABLE, Status.NOT_LEADER, Status.LEAD_LOST)
@@ -85,7 +83,7 @@ class Forwarder:
                 raise CallError(StatusCode.UNAVAILABLE, self._timeout_text(term, began))
         return answer
 
-    async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def as_proposal[T](self, read: Callable[[], Awaitable[T]]) -> T:
         """Return the result of a linearizable read, or fail as a write would."""
         began = self._now()
         deadline = began + self.timeout_s
@@ -106,7 +104,7 @@ class Forwarder:
             await asyncio.sleep(_RETRY_S)
         raise TimeoutError
 
-    async def read(self, reading: Awaitable[T]) -> T:
+    async def read[T](self, reading: Awaitable[T]) -> T:
         """Return the result of a linearizable read, unless it has needed a new leader."""
         term, result = self._newest_term(), await reading
         if self._newest_term() != term:

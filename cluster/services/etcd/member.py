@@ -7,7 +7,7 @@ whose process, disk and links are in the same state.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from grpc import StatusCode
 
@@ -35,8 +35,6 @@ from node.kv.model import (
     unpack_result,
 )
 from node.raft.types import NodeId
-
-T = TypeVar("T")
 
 LEADERLESS_ELECTIONS: Final = 3
 """After so many election timeouts, open streams that require a leader end."""
@@ -143,7 +141,7 @@ class Member:
                 raise
             raise CallError(StatusCode.UNAVAILABLE, "no leader") from None
 
-    async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def as_proposal[T](self, read: Callable[[], Awaitable[T]]) -> T:
         """Run a linearizable read in place of a request that etcd sends through its log."""
         return await self.forwarder.as_proposal(read)
 

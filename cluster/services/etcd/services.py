@@ -6,7 +6,7 @@ import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
@@ -39,8 +39,6 @@ from node.kv import model
 from node.kv.model import ReadPage, ReadSummary, Select, StoreResult
 from node.system.channels import channel_path
 from wal.checksum import crc32c
-
-T = TypeVar("T")
 
 VERSION: Final = "3.5.13"
 """The version of etcd whose API raftdeck has. Clients choose their features by it."""
@@ -353,7 +351,7 @@ class Services:
     def _header(self, result: StoreResult) -> Fields:
         return self._member.header(result.revision)
 
-    async def _with_cluster(self, work: Callable[[LocalCluster], T]) -> T:
+    async def _with_cluster[T](self, work: Callable[[LocalCluster], T]) -> T:
         """Talk to the supervisor, in another thread."""
 
         def run() -> T:

@@ -5,7 +5,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kafka import errors
 from msgspec.structs import replace
@@ -33,7 +33,6 @@ from node.kv.model import WAIT_MS_MAX, Compare, KeyValue
 from node.policy.preference import preferred_node
 from wal.common.quantities import SECOND
 
-T = TypeVar("T")
 _OF_TOPIC: Final = 1
 _DEFAULT: Final = 5
 """Sources of a config."""
@@ -453,7 +452,7 @@ def topic_id(log: LogSpec) -> uuid.UUID:
     return uuid.UUID(int=1 << 126 | log.partitions[0].id)
 
 
-def outcome(work: Callable[[T], Fields | None], part: T) -> Fields:
+def outcome[T](work: Callable[[T], Fields | None], part: T) -> Fields:
     """Do one part of a request. Return its fields, with an error code and a message."""
     try:
         return {"error_code": 0, "error_message": None} | (work(part) or {})

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 import psutil
 
@@ -19,8 +19,6 @@ from cluster.common.exits import CommandError, UnfitEnvironmentError
 from cluster.common.workers import worker_context
 from node.system.machine import usable_cpu_numbers
 
-Tag = TypeVar("Tag")
-Result = TypeVar("Result")
 BUSY_SHARE_MAX: Final = 0.85
 """Of the cores, on average. The rest is for the moments at which nodes start."""
 JOBS_PER_CORE_MAX: Final = 2
@@ -53,7 +51,7 @@ def _busy_s() -> float:
     return float(sum(x.user + x.nice + x.system for number, x in times if number in usable))
 
 
-class Jobs(Closing, Generic[Tag, Result]):
+class Jobs[Tag, Result](Closing):
     """Runs that have begun, each with a tag of the caller. `close` ends them as Ctrl-C would."""
 
     def __init__(self, *, has_workers: bool = True) -> None:

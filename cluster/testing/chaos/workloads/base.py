@@ -11,15 +11,14 @@ from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple
 
 from cluster.testing.chaos.workloads.options import Options
 from cluster.testing.check.data_types.cycles import Consistency
 from cluster.testing.check.finding import Finding
 from cluster.testing.check.recorder import HistoryRecorder
 
-_Result = TypeVar("_Result")
-Routine = Generator[Any, Any, _Result]
+type Routine[Result] = Generator[Any, Any, Result]
 """Yields a request or a `Pause`. It is sent the reply, or the transport's error is raised at its `yield`."""
 Exchange = Routine[None]
 

@@ -4,9 +4,8 @@ import os
 from collections.abc import Iterator, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
-_Class = TypeVar("_Class")
 FOLDERS: Final = ("built_in", "guest")
 CLIENT_API: Final = "client"
 """The `workload.api` of the workloads in the folder of this name."""
@@ -27,7 +26,7 @@ def short_name(name: str) -> str:
     return Path(name).stem if is_file(name) else name
 
 
-class Catalog(Mapping[str, _Class]):
+class Catalog[Entry](Mapping[str, Entry]):
     """The workloads in some folders, by name. A file is imported only when its class is needed.
 
     With the folder `guest`, it also contains every user's file, but does not list those. To look one up
@@ -42,9 +41,9 @@ class Catalog(Mapping[str, _Class]):
             for path in sorted(Path(__file__).with_name(folder).glob("[a-z]*.py"))
         }
 
-    def __getitem__(self, name: str) -> _Class:
+    def __getitem__(self, name: str) -> Entry:
         if self._has_files and is_file(name):
-            own: _Class = import_module(f"{__package__}.own.sending").workload_of(name)
+            own: Entry = import_module(f"{__package__}.own.sending").workload_of(name)
             return own
         module = import_module(self._modules[name])
         found = [
@@ -53,7 +52,7 @@ class Catalog(Mapping[str, _Class]):
             if hasattr(one, "operate") and one.__module__ == module.__name__
         ]
         assert len(found) == 1, f"{module.__file__} must define exactly one workload"
-        workload: _Class = found[0]
+        workload: Entry = found[0]
         return workload
 
     def __contains__(self, name: object) -> bool:
