@@ -18,7 +18,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args, override
 
 from node.exits import NodeExit, StartError
 from node.hardware import notation
@@ -468,6 +468,7 @@ class NodeConfig(NodeSettings):
                 raise ConfigError(f"{name}: {str(path)!r} must be an absolute path")
         _check_options(self.entry_options)
 
+    @override
     def _shortest_timeout_ms(self) -> int:
         """Return the minimum election timeout, from the timers that were set at run time if there are any."""
         if self.tuned_timers:

@@ -19,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
+from typing import override
 from xml.etree import ElementTree
 
 from scripts import _setup, _suites, _tools, _wheel
@@ -87,6 +88,7 @@ class Tally:
             self.passed + other.passed, self.failed + other.failed, self.skipped + other.skipped
         )
 
+    @override
     def __str__(self) -> str:
         """Return the closing line."""
         text = f"{self.passed} passed, {self.failed} failed"

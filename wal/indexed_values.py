@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, ValuesView
 from itertools import islice
-from typing import Any
+from typing import Any, override
 
 
 class IndexedValues[Value](ValuesView[Value]):
@@ -14,6 +14,7 @@ class IndexedValues[Value](ValuesView[Value]):
         super().__init__(mapping)
         self._values = mapping.values()
 
+    @override
     def __iter__(self) -> Iterator[Value]:
         return iter(self._values)
 

@@ -9,7 +9,7 @@ a file system cannot do.
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
-from typing import Final, Literal, get_args
+from typing import Final, Literal, get_args, override
 
 import msgspec
 
@@ -334,6 +334,7 @@ class Missing(msgspec.Struct, frozen=True):
     capability: Capability
     instead: str
 
+    @override
     def __str__(self) -> str:
         """Return one readable line."""
         return f"{self.capability} is not available here: {self.instead}"

@@ -12,7 +12,7 @@ from array import array
 from bisect import bisect_right
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from wal.group_log import BatchRef, GroupLog
 
@@ -65,6 +65,7 @@ class SparseGroupLog(GroupLog):
         mark = span.marks[bisect_right(span.marks, mark_max) - 1]
         return span.position + (mark & position_mask)
 
+    @override
     def place(self, ref: BatchRef) -> None:
         """Index a new batch: start a span if it is the first in its MiB, or add a mark if it is the first in its KiB.
 
@@ -88,10 +89,12 @@ class SparseGroupLog(GroupLog):
             span.marks.append((relative_index << _SPAN_BITS) | relative_position)
             self._marked = ref.position
 
+    @override
     def begins_batch(self, index: int) -> bool:
         """Return True, because this index cannot tell. `Wal` releases only up to the end of a span or of an append."""
         return True
 
+    @override
     def _release(self, index: int, term: int) -> None:
         """Release the entries up to `index`, and drop the spans that have no later entry."""
         if index <= self.released_index:

@@ -11,7 +11,7 @@ import time
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns, timed
 from cluster.bench.page import Section
@@ -45,6 +45,7 @@ class CheckBench(Bench):
     labelled: Path | None = None
     """A directory with VERDICTS.tsv: a file name and its verdict per line."""
 
+    @override
     def measure(self, say: Say) -> Results:
         """Judge one history by each method, and then the labelled ones."""
         spec = SampleSpec(self.operations, self.keys, self.processes, "unique", crash_percent=1.0)

@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.closing import Closing
 from cluster.common.files.endpoints import HOST
@@ -29,6 +29,7 @@ class Resources(Closing):
 
     _stack: contextlib.ExitStack
 
+    @override
     def close(self) -> None:
         """End its processes, and remove its files."""
         self._stack.close()
@@ -137,6 +138,7 @@ class Child(Closing):
         document: dict[str, Any] = json.loads(answer)
         return document
 
+    @override
     def close(self) -> None:
         """Close its standard input, wait, and kill it if it does not end."""
         process = self._process

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.children import ChildError
 from cluster.bench.clusters import launched
@@ -40,10 +40,12 @@ class PolicyBench(Bench):
     rounds: int = 5
     seconds: float = 3.0
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(NODES * 512 * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """The load runs through all changes, so each policy meets the backlog of the one before."""
         with launched(self.directory / "cluster", NODES) as cluster:

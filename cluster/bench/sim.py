@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns, medians_of
 from cluster.bench.page import Columns, Section, spread_of, table
@@ -50,6 +50,7 @@ class SimBench(Bench):
     on: str = ""
     """With Ray, each of its CPUs gets `seeds` in a round. Without, one core of this machine runs them."""
 
+    @override
     def measure(self, say: Say) -> Results:
         """A failing seed is counted in its row, and makes the bench fail."""
         with pool_on(self.on) as pool:

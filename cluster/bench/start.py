@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, run_python, wait_until
 from cluster.bench.clusters import peer_spec, restart_seconds
@@ -57,11 +57,13 @@ class StartBench(Bench):
     directory: Path
     rounds: int = 15
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         require_extra("etcd", "aetcd")
         return Needs(NODES * 256 * MIB, has_servers=newest_etcd() is not None)
 
+    @override
     def measure(self, say: Say) -> Results:
         """No figure has a goal."""
         if (etcd := newest_etcd()) is None:

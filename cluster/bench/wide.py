@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import psutil
 
@@ -164,11 +164,13 @@ class WideBench(Bench):
     scale: float = 1.0
     python: Path | None = None
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         wants_etcd = any(PARTS[name].beside_etcd for name in self.parts)
         return Needs(2_048 * MIB, linux=True, has_servers=wants_etcd and newest_etcd() is not None)
 
+    @override
     def measure(self, say: Say) -> Results:
         """No result has a goal, but every case must succeed."""
         facts = self._other_installation() if self.python else {}

@@ -18,7 +18,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, count
 from operator import itemgetter
-from typing import Any, Final, Self, final, overload
+from typing import Any, Final, Self, final, overload, override
 
 from cluster.client.types import ClientError, Completion, GetResult, Ticket
 from node.kv.commands import (
@@ -84,6 +84,7 @@ class KeyList(Listed):
         if min(lengths) == 0 or max(lengths) > KEY_BYTES_MAX:
             raise EncodeError(f"a key must have 1 to {KEY_BYTES_MAX} bytes")
 
+    @override
     def keys(self, place: int) -> Sequence[bytes]:
         """Return the keys that the operation at `place` uses."""
         return (self._keys[place],)
@@ -122,14 +123,17 @@ class PutList(Writes):
         self._values = list(map(itemgetter(1), pairs))
         super().__init__(put_sizes(self._keys, self._values))
 
+    @override
     def all_keys(self) -> Sequence[bytes]:
         """Return the key of each put."""
         return self._keys
 
+    @override
     def keys(self, place: int) -> Sequence[bytes]:
         """Return the keys that the operation at `place` uses."""
         return (self._keys[place],)
 
+    @override
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
         """Encode the puts at `places` as log entries, and yield the header, the key and the value of each.
 
@@ -156,10 +160,12 @@ class OperationList(Writes):
         check_operations(self._operations)
         super().__init__([operation.size for operation in self._operations])
 
+    @override
     def keys(self, place: int) -> Sequence[bytes]:
         """Return the keys that the operation at `place` uses."""
         return self._operations[place].keys
 
+    @override
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
         """Yield the header and the body of each entry at `places`. `stamp` is (session, first seq, acked_below)."""
         session, first_seq, acked_below = stamp
@@ -179,12 +185,15 @@ class GetResults(Collection[GetResult]):
             raise ValueError("the answer is for a different kind of query")
         self._fields: Sequence[Any] = fields
 
+    @override
     def __len__(self) -> int:
         return len(self._fields)
 
+    @override
     def __contains__(self, result: object) -> bool:
         return any(result == own for own in self)
 
+    @override
     def __iter__(self) -> Iterator[GetResult]:
         for revision, item in self._fields:
             yield GetResult(revision, None if item is None else KeyValue(*item))
@@ -217,6 +226,7 @@ class BulkResult[R](Sequence[R]):
             raise self.errors[min(self.errors)]
         return self
 
+    @override
     def __len__(self) -> int:
         return self._length
 
@@ -226,6 +236,7 @@ class BulkResult[R](Sequence[R]):
     @overload
     def __getitem__(self, place: slice) -> list[R]: ...
 
+    @override
     def __getitem__(self, place: int | slice) -> R | list[R]:
         """Return the result of one operation or of a slice. Raises the error of an operation that has failed."""
         if isinstance(place, slice):

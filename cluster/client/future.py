@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable
 from sys import is_finalizing
+from typing import override
 
 from cluster.client.bulk import Writes
 from cluster.client.engine import on_client_thread
@@ -84,6 +85,7 @@ class ClientFuture[T](Call):
         if self._callbacks:
             self._run_callbacks()
 
+    @override
     def disown(self, error: ClientError) -> None:
         """Fail the operation in a forked child. The callbacks belong to the parent process and do not run here."""
         if self._completion is None:

@@ -15,7 +15,7 @@ calls means to leave them in the engine's inbox for a moment, so that they share
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.client.api import AsyncClient, complete_on_loop
 from cluster.client.connections import Endpoints
@@ -40,6 +40,7 @@ class _LoopEngine(Engine):
 
     _pins_writes = True
 
+    @override
     def _start(self) -> None:
         """Let the running loop watch the sockets, in place of a thread."""
         self._is_gathering = False
@@ -54,6 +55,7 @@ class _LoopEngine(Engine):
         self._loop.add_reader(self._connections.fileno(), self._step)
         self._wake()
 
+    @override
     def submit(self, calls: Sequence[Call]) -> None:
         """Queue calls, and begin to gather further ones if many calls overlap."""
         super().submit(calls)
@@ -87,11 +89,13 @@ class _LoopEngine(Engine):
             self._recent_batch = max(gathered, self._recent_batch * 7 // 8)
             self._step()
 
+    @override
     def _admit(self, now: int) -> None:
         """Leave the calls in the inbox while the client gathers them."""
         if not self._is_gathering:
             super()._admit(now)
 
+    @override
     def _wake(self) -> None:
         """Schedule a turn, unless the end of the gathering will run one."""
         if not self._is_gathering:
@@ -101,6 +105,7 @@ class _LoopEngine(Engine):
         if self._soon is None:
             self._soon = self._loop.call_soon(self._step)
 
+    @override
     def stop(self) -> None:
         """Fail all pending operations, and close the sessions and the sockets."""
         if not self._finished:
@@ -108,9 +113,11 @@ class _LoopEngine(Engine):
             # With `_stopping` set, `_run` skips its loop and only does the shutdown.
             self._run()
 
+    @override
     def join(self) -> None:
         """Do nothing: `stop` has done it all."""
 
+    @override
     def _close(self) -> None:
         self._loop.remove_reader(self._connections.fileno())
         super()._close()
@@ -155,5 +162,6 @@ class InLoopClient(AsyncClient):
         """Return the leader and the term in the last reply of a node."""
         return self._engine.last_origin(node)
 
+    @override
     def _make_engine(self, endpoints: Endpoints, config: ClientConfig | None) -> Engine:
         return _LoopEngine(endpoints, complete_on_loop, config)

@@ -14,7 +14,7 @@ events lead to the same choices.
 A *pinned* route always uses one given node. A *silent* node is one whose answer has timed out.
 """
 
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client.shared import Shared
 from cluster.client.types import ClientConfig
@@ -216,6 +216,7 @@ class FollowerRoute(Route):
         self._left_leader_in_term = NO_TERM
         """In this term, the route has already turned away from the leader."""
 
+    @override
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
         """Note that `node` has answered. If it is the leader, try the next node, to take the reads off the leader.
 
@@ -232,6 +233,7 @@ class FollowerRoute(Route):
             self._left_leader_in_term = origin.term
             self._try_next(node, now)
 
+    @override
     def refused(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
         """Search on, because `node` has lost its leader or knows none."""
         self._silent.pop(node, None)
@@ -257,6 +259,7 @@ class NearestRoute(FollowerRoute):
         self._late_counts: dict[NodeId, int] = {}
         """How often in a row a node was late."""
 
+    @override
     def choose_nearest(self, now: int) -> None:
         """Make the nearest ready node the target.
 
@@ -266,6 +269,7 @@ class NearestRoute(FollowerRoute):
             ready = (node for node in self._order() if self._is_ready(node, now))
             self._guess = next(ready, self._guess)
 
+    @override
     def _order(self) -> list[NodeId]:
         """Return the nodes, the nearest first. Without regions, return them in their usual order.
 
@@ -285,6 +289,7 @@ class NearestRoute(FollowerRoute):
             order += sorted(rotated, key=lambda node: node == self._known_leader)
         return order
 
+    @override
     def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
         """Judge a node by the latency of one answer.
 
@@ -311,6 +316,7 @@ class NearestRoute(FollowerRoute):
             # Stay away for 2 timeouts after the first late answer, for 4 after the second, and so on.
             self._unready[node] = now + (timeout_ns << late_count)
 
+    @override
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
         """Note that `node` has answered.
 
@@ -322,11 +328,13 @@ class NearestRoute(FollowerRoute):
             self._left_leader_in_term = origin.term  # keeps the base class from turning away
         super().succeeded(node, origin, now)
 
+    @override
     def timed_out(self, node: NodeId, now: int, timeout_ns: int = 0) -> None:
         """Count a timeout as a late answer, and search on."""
         self._skip_late_node(node, now, timeout_ns)
         super().timed_out(node, now, timeout_ns)
 
+    @override
     def not_connected(self, node: NodeId, now: int) -> None:
         """Handle a request that could not be sent to `node`, usually by moving on to the next node.
 
@@ -340,6 +348,7 @@ class NearestRoute(FollowerRoute):
         else:
             super().not_connected(node, now)
 
+    @override
     def failed(self, node: NodeId, now: int, reason: str) -> None:
         """Move on to the next node, and keep `choose_nearest` from returning to `node` for one request timeout.
 

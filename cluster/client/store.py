@@ -14,7 +14,7 @@ import secrets
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
-from typing import Any, SupportsBytes
+from typing import Any, SupportsBytes, override
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -110,15 +110,19 @@ class _FalseResult(StoreResult, frozen=True):
     def __bool__(self) -> bool:
         return False
 
+    @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, StoreResult) and astuple(self) == astuple(other)
 
+    @override
     def __ne__(self, other: object) -> bool:
         return not self == other
 
+    @override
     def __hash__(self) -> int:
         return hash(StoreResult(*astuple(self)))
 
+    @override
     def __repr__(self) -> str:
         return repr(StoreResult(*astuple(self)))
 

@@ -7,7 +7,7 @@ import os
 import traceback
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Any, Final
+from typing import Any, Final, override
 
 from node.exits import NodeExit
 
@@ -77,6 +77,7 @@ class UsageError(_TypedError):
 class UnsupportedFaultError(UsageError):
     """This kind of node cannot have the fault; for example, a real server's disk cannot be broken."""
 
+    @override
     def encode(self) -> dict[str, Any]:
         """See `CommandError`. The exit code alone would lose the type."""
         return super().encode() | {"unsupported": True}

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.arguments import check_integer, check_type
 from cluster.common.exits import InconclusiveError, UnsupportedFaultError, UsageError
@@ -73,6 +73,7 @@ class VerdictError(AssertionError):
         super().__init__(str(result))
         self.result = result
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.result,), vars(self)
 

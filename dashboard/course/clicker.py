@@ -6,7 +6,7 @@ import sys
 import termios
 import tty
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, override
 
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Step
@@ -35,19 +35,23 @@ class Room(Learner):
         super().__init__(waits=False)
 
     @property
+    @override
     def is_attended(self) -> bool:
         """Always true."""
         return True
 
+    @override
     def predict(self, step: Step) -> None:
         """Show the question, and let the room discuss it."""
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
         self.pause()
 
+    @override
     def exercise(self, lab: Lab, text: str = "", earlier: str = "") -> None:
         """Say where the exercise can be done, because a presentation has no prompt."""
         self.say("To try it, take this lesson without --present. It then ends with a prompt.")
 
+    @override
     def pause(self, hint: str = "n: next") -> None:
         """Wait for a key that goes on. Raises `LeftError`."""
         super().pause()

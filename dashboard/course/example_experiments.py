@@ -8,7 +8,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import count
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, override
 
 from msgspec import Meta
 
@@ -41,6 +41,7 @@ class _HeldNode(Node):
         super().__init__({"node_id": name, "node_ids": ["n0", "n1", "n2"], "seed": 1}, flags)
         self._held = held
 
+    @override
     def send(self, dest: str, body: Body) -> None:
         self._held.append(_Message(self.name, dest, body))
 

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, force_setattr
@@ -245,6 +245,7 @@ class Lab(Closing):
         running = {part.node for part in nodes if part.process.state is ProcessState.RUNNING}
         return (hello["pid"], hello["changes"]), running
 
+    @override
     def close(self) -> None:
         """End the writer and all clusters."""
         self._open.close()

@@ -8,7 +8,7 @@ import contextlib
 import re
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import Final, Literal, Protocol
+from typing import Final, Literal, Protocol, override
 
 from cluster.client.types import ClientError
 from cluster.common.exits import CommandError, Exit, WaitTimeoutError, is_of_output
@@ -82,6 +82,7 @@ class Answer:
     is_expected: bool
     is_simulated: bool = False
 
+    @override
     def __str__(self) -> str:
         unit = f" {self.unit}".rstrip()
         label = "Simulated" if self.is_simulated else "Measured"

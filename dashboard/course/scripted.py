@@ -7,7 +7,7 @@ of earlier steps nor the other keys of a scenario's step, and it ends a fault af
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from typing import Protocol, Self
+from typing import Protocol, Self, override
 
 from cluster.client.api import Client
 from cluster.client.future import ClientFuture
@@ -84,13 +84,16 @@ class LabStage(Stage):
             time.sleep(0.05)
         yield from self._lines
 
+    @override
     def show(self, text: object) -> None:
         """Keep a text for `lines`."""
         self._lines += str(text).splitlines()
 
+    @override
     def _put(self, key: bytes, value: bytes, timeout_s: float) -> None:
         self._lab.answer(self.client.put_nowait(key, value, timeout_s))
 
+    @override
     def _default_duration(self, verb: Action, step: Step) -> Options:
         """A killed node stays down however long the class talks."""
         return super()._default_duration(verb, step) if verb.options["for_ms"] else {}

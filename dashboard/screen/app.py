@@ -6,7 +6,7 @@ import os
 import signal
 import termios
 import time
-from typing import Final
+from typing import Final, override
 
 from textual import events
 from textual.app import SuspendNotSupported
@@ -51,10 +51,12 @@ class DeckApp(StyledApp[int]):
 
     # ---- life ------------------------------------------------------------------------------
 
+    @override
     def get_default_screen(self) -> DeckScreen:
         """Make the screen below all dialogs."""
         return DeckScreen(self.controller)
 
+    @override
     def on_mount(self) -> None:
         """Begin to tick, and let signals end the dashboard."""
         self.app_resume_signal.subscribe(self, lambda _: self.refresh(layout=True))
@@ -120,6 +122,7 @@ class DeckApp(StyledApp[int]):
         if self.is_running:
             self.paint()
 
+    @override
     async def on_event(self, event: events.Event) -> None:
         """Give keys and pasted text to an open dialog, and clicks to a page, strictly in their order."""
         if isinstance(event, events.AppBlur):
@@ -171,6 +174,7 @@ class DeckApp(StyledApp[int]):
             self.controller.read(self.look.data_dir)
         self.paint()
 
+    @override
     def simulate_key(self, key: str) -> None:
         """Take a click on the footer. As a key, a late "u undo" could reach the menu and fill a disk."""
         modals.clicked(self.screen_stack[0], lambda: self.controller.press(key))

@@ -4,6 +4,7 @@ It remembers its rows, and asks Textual to refresh only the lines whose rows cha
 """
 
 from collections.abc import Callable
+from typing import override
 
 from rich.segment import Segment
 from textual import geometry
@@ -53,6 +54,7 @@ class Canvas(ScrollView, can_focus=False):
         if changed:
             self.refresh(*changed)
 
+    @override
     def render_line(self, y: int) -> Strip:
         """Return one line in colours, for Textual."""
         theme, row = self.app.theme, self.rows[y] if y < len(self.rows) else ()

@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import replace
-from typing import Any, ClassVar, Final, Literal
+from typing import Any, ClassVar, Final, Literal, override
 
 from textual import events
 from textual.app import ComposeResult
@@ -54,6 +54,7 @@ class KeyFooter(Footer):
 
     _shown: object = None
 
+    @override
     async def recompose(self) -> None:
         """Each key watches `compact`, and Textual forgets removed watchers only when that changes."""
         if (keys := [*self.screen.active_bindings.items()]) == self._shown:
@@ -97,6 +98,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             deck.picture, deck.view, Size(size.width, height or size.height), deck.beside
         )
 
+    @override
     def compose(self) -> ComposeResult:
         """Make the parts, which have the names of `Layout` as their ids."""
         yield from (self._header, self._tabs, self.page, self._caption, self._timeline)
@@ -173,6 +175,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._tabs.active = self._deck.view.page if self._deck.view.page in shown else ""
 
     @property
+    @override
     def active_bindings(self) -> dict[str, ActiveBinding]:
         """The bindings for the footer: those of the open page first, and as many as fit whole."""
         deck, bound = self._deck, super().active_bindings

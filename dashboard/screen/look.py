@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from rich.segment import Segment
 from textual.color import Color
@@ -44,12 +44,14 @@ class StyledApp[Result](TerminalApp[Result], inherit_bindings=False):
         self.theme = look.theme
         self._own_filters = [_Ascii()] if look.ascii_only else []
 
+    @override
     def get_line_filters(self) -> Sequence[LineFilter]:
         """Add the filter for ASCII."""
         return [*super().get_line_filters(), *self._own_filters]
 
 
 class _Ascii(LineFilter):
+    @override
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
         return [one._replace(text=plain(ascii_row(((one.text, ""),)))) for one in segments]
 

@@ -9,7 +9,7 @@ import contextlib
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 from rich.text import Text
 from textual import events
@@ -109,6 +109,7 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
         self._input.border_title = prompt.title
         self._input.border_subtitle = "enter accepts · esc cancels"
 
+    @override
     def compose(self) -> ComposeResult:
         """Make the input."""
         yield self._input
@@ -158,6 +159,7 @@ class QuestionScreen(ModalScreen[None], inherit_bindings=False):
         self._deck = deck
         self._question = question
 
+    @override
     def compose(self) -> ComposeResult:
         """Make the text and the buttons."""
         with Vertical(classes="dialog") as frame:
@@ -188,6 +190,7 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
         self._frame.border_subtitle = "↑↓ other node · esc cancels"
         self._target = ""
 
+    @override
     def compose(self) -> ComposeResult:
         """Make the frame."""
         self._rows(Size(self.app.size.width - 2, 0))
@@ -223,10 +226,12 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
 class Commands(Provider):
     """The rows of the palette. It is the only provider: Textual's own could write files from a browser."""
 
+    @override
     def discover(self) -> Hits:
         """Yield every command."""
         return self.search("")
 
+    @override
     async def search(self, query: str) -> Hits:
         """Yield the matches in our order, which is not fuzzy."""
         if isinstance(screen := self.app.screen, PaletteScreen):

@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from concurrent.futures import Future, ThreadPoolExecutor
+from typing import override
 
 from textual import events
 from textual.app import ComposeResult
@@ -67,10 +68,12 @@ class PaperApp(StyledApp[None]):
             "failed: q prints why" if report.exception() else "done: q prints the verdicts"
         )
 
+    @override
     def compose(self) -> ComposeResult:
         """Make the canvas."""
         yield self.canvas
 
+    @override
     def on_mount(self) -> None:
         """Begin to draw, and let signals end the screen."""
         self.set_interval(TICK_S, self.canvas.paint)

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from string import ascii_lowercase
-from typing import Final
+from typing import Final, override
 
 from cluster.common.closing import Closing
 from cluster.emulator.status.frames import ClusterFrame
@@ -96,6 +96,7 @@ class SlideShow(Closing):
         self._thread = threading.Thread(target=self._work, name="lesson", daemon=True)
         self._thread.start()
 
+    @override
     def close(self) -> None:
         """End the lesson now."""
         with self._changed:

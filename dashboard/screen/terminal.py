@@ -16,7 +16,7 @@ import io
 import os
 import sys
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any, Final, override
 
 from rich.console import RenderableType
 from textual.app import App
@@ -56,6 +56,7 @@ class KeyDecoder:
 class _Output(io.FileIO):
     """Discards what is written after the terminal has gone."""
 
+    @override
     def write(self, written: Any) -> int:
         try:
             return super().write(written)
@@ -83,6 +84,7 @@ class TerminalApp[Result](App[Result]):
     _terminal_fds: tuple[int, ...] = ()
     _has_panicked = False
 
+    @override
     def run(self, **options: Any) -> Result | None:
         """Run until the application or its terminal ends."""
         self._terminal_fds = tuple(filter(os.isatty, range(3))) if os.isatty(0) else ()
@@ -121,6 +123,7 @@ class TerminalApp[Result](App[Result]):
                 os.dup2(null, fd)
                 os.close(null)
 
+    @override
     def panic(self, *renderables: RenderableType) -> None:
         """End with an error. Textual's input thread calls this without setting a return code."""
         self._has_panicked = True
@@ -128,6 +131,7 @@ class TerminalApp[Result](App[Result]):
         super().panic(*renderables)
 
     @property
+    @override
     def return_code(self) -> int | None:
         """1 after a crash; None while the application runs."""
         return 1 if self._has_panicked else super().return_code

@@ -15,7 +15,7 @@ import socket
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from aiohttp import WSCloseCode, web
 from aiohttp.typedefs import Handler
@@ -45,19 +45,23 @@ STOP_S: Final = 3.0
 class _Tab(AppService):
     """The process behind one tab."""
 
+    @override
     def _build_environment(self, width: int = 80, height: int = 24) -> dict[str, str]:
         environment = super()._build_environment(width, height)
         environment["PYTHONPATH"] = module_environment().get("PYTHONPATH", "")
         environment.pop("NO_COLOR", None)  # it describes the terminal of the server
         return environment | {"TEXTUAL_FPS": "20"}  # not 60: the picture changes ten times a second
 
+    @override
     async def set_terminal_size(self, width: int, height: int) -> None:
         await super().set_terminal_size(*_bounded(width, height))
 
+    @override
     async def on_data(self, payload: bytes) -> None:
         with contextlib.suppress(ConnectionError):  # the tab has closed, and `stop` follows
             await super().on_data(payload)
 
+    @override
     async def stop(self) -> None:
         if self._process is None:
             return
@@ -106,6 +110,7 @@ class DeckServer(Server):
         finally:
             await runner.cleanup()
 
+    @override
     async def on_shutdown(self, app: web.Application) -> None:
         """Close all tabs."""
         await asyncio.gather(*(websocket.close() for websocket in self._sockets))
@@ -137,6 +142,7 @@ class DeckServer(Server):
     async def _to_page(self, request: web.Request) -> web.Response:
         raise web.HTTPFound(f"{request.path}/")
 
+    @override
     async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
         """Run a dashboard for as long as the tab is open."""
         websocket = web.WebSocketResponse(heartbeat=15, max_msg_size=MESSAGE_BYTES_MAX)

@@ -4,7 +4,7 @@ A message travels as two parts: msgpack `[request id, message]`, and its payload
 """
 
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, override
 
 import msgspec
 from msgspec.structs import replace
@@ -217,6 +217,7 @@ class Failed(Reply, frozen=True):
     log: LogSpec | None = None
     """With CLOSED: the log with its new partitions."""
 
+    @override
     def __str__(self) -> str:
         return f"{self.problem}: {self.detail}" if self.detail else str(self.problem)
 

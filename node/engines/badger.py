@@ -28,7 +28,7 @@ from collections import deque
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain, count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from node.engines.arguments import byte_changes
 from node.engines.go_program import built_program
@@ -95,11 +95,13 @@ class BadgerEngine(Engine[bytes]):
         """The process that runs Badger."""
         return self._child.pid
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
         value: bytes | None = self._ask(b"get", as_bytes("key", key))[0]
         return value
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         return self._between(as_bytes("start", start), as_bytes("end", end))
@@ -117,6 +119,7 @@ class BadgerEngine(Engine[bytes]):
             start = keys[-1] + b"\0"  # the smallest key after the last one
             page_rows = min(4 * page_rows, ROWS_MAX)
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Check the changes against Badger's size limits, and have the child write them. A value of None deletes.
 
@@ -144,6 +147,7 @@ class BadgerEngine(Engine[bytes]):
         self._user_bytes += size
         self._written_bytes = written
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield all rows from one read transaction. Until it ends, Badger frees no space."""
         name = b"%d" % next(self._snapshot_numbers)
@@ -159,10 +163,12 @@ class BadgerEngine(Engine[bytes]):
             # the garbage collector may close this generator at any time.
             self._abandoned.append(name)
 
+    @override
     def flush(self) -> None:
         """See `Engine.flush`."""
         self._ask(b"sync")
 
+    @override
     def stats(self) -> EngineStats:
         """Return the bytes received and written so far. Raises EngineError if the child process has died.
 
@@ -172,6 +178,7 @@ class BadgerEngine(Engine[bytes]):
             raise self._ended()
         return EngineStats(self._user_bytes, self._written_bytes)
 
+    @override
     def close(self) -> None:
         """Close the database and end the child.
 

@@ -8,7 +8,7 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import lmdb
 
@@ -50,6 +50,7 @@ class LmdbEngine(Engine[bytes]):
         except lmdb.Error as error:
             raise self._failure(error) from None
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. A long key is looked up by its shortened form."""
         key = as_bytes("key", key)
@@ -64,6 +65,7 @@ class LmdbEngine(Engine[bytes]):
         _, value = _split(stored)
         return value
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         return self._between(as_bytes("start", start), as_bytes("end", end))
@@ -80,6 +82,7 @@ class LmdbEngine(Engine[bytes]):
             if key >= start:
                 yield key, value
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Apply the changes in one write transaction. A value of None deletes its key."""
         changes = byte_changes(changes)
@@ -106,11 +109,13 @@ class LmdbEngine(Engine[bytes]):
         self._user_bytes += size
         self._written_bytes += written_by_this_thread() - written_before
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield all rows from one read transaction. Until it ends, every write makes the file grow."""
         for key, value in self._items(self._env.begin(), b""):
             yield key, value, 0
 
+    @override
     def flush(self) -> None:
         """See `Engine.flush`."""
         try:
@@ -119,10 +124,12 @@ class LmdbEngine(Engine[bytes]):
         except lmdb.Error as error:
             raise self._failure(error) from None
 
+    @override
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
         return EngineStats(self._user_bytes, self._written_bytes)
 
+    @override
     def close(self) -> None:
         """See `Engine.close`."""
         self._env.close()

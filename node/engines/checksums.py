@@ -20,7 +20,7 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import zip_longest
 from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import Final, override
 
 from node.engines.arguments import byte_changes
 from node.engines.memory import MemoryEngine
@@ -57,6 +57,7 @@ class ChecksummedEngine(Engine[bytes]):
             inner.close()
             raise
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. Raises `EngineError` if the value is lost or has a wrong CRC."""
         key = as_bytes("key", key)
@@ -68,6 +69,7 @@ class ChecksummedEngine(Engine[bytes]):
             raise self._mismatch()
         return value
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         start, end = as_bytes("start", start), as_bytes("end", end)
@@ -88,6 +90,7 @@ class ChecksummedEngine(Engine[bytes]):
                 raise self._mismatch()
             yield row
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Apply the changes to the inner engine, and update the CRCs in memory and their sum in the file `CHECKSUM`.
 
@@ -117,6 +120,7 @@ class ChecksummedEngine(Engine[bytes]):
         self._ended_in_write = False
         self._write_sums(new_sum, new_sum)
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield all rows of the inner engine. At the end, raise `EngineError` if their CRCs have a wrong sum."""
         expected_sum = self._sum  # batches may change it while the snapshot is read
@@ -127,16 +131,19 @@ class ChecksummedEngine(Engine[bytes]):
         if found_sum != expected_sum:
             raise _wrong_sum(self._directory)
 
+    @override
     def flush(self) -> None:
         """Sync the inner engine, and then the file `CHECKSUM` with the current sum."""
         self._inner.flush()
         self._write_sums(self._sum, self._sum)
         datasync(self._descriptor)
 
+    @override
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
         return self._inner.stats()
 
+    @override
     def close(self) -> None:
         """See `Engine.close`."""
         # The descriptor is -1 after the first call, so closing twice is safe.

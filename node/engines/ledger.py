@@ -19,7 +19,7 @@ import os
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -174,21 +174,25 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._backlog = Backlog(directory, self._append)
 
     @property
+    @override
     def is_behind(self) -> bool:
         """See `Engine.is_behind`."""
         return bool(self._backlog.batches)
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """Return the value in the newest entry of a key; None if the key does not exist or was deleted."""
         key = as_bytes("key", key)
         place = self._places.get(key)
         return None if place is None else self._entry_at(place).data
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         places = self._places.scan(as_bytes("start", start), as_bytes("end", end))
         return ((key, self._entry_at(place).data or b"") for key, place in places)
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Append one entry for each change, as one atomic batch. Each entry includes the hash of the one before it.
 
@@ -237,6 +241,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
                 self._unwritten.pop(place, None)
         self._written_end += len(whole)
 
+    @override
     def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
         """Yield `count` entries from the start of a block on: first from the file, then from the backlog."""
         first = block * BLOCK_LEAVES
@@ -249,6 +254,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             yield from super()._entries(block, count - len(unwritten))
         yield from unwritten
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield every entry. So a ledger that is rebuilt from a snapshot has the same root."""
         for entry in self._entries(0, self.tree.size):
@@ -270,15 +276,18 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             tree.prove_consistency(min(earlier, tree.size), tree.size),
         )
 
+    @override
     def flush(self) -> None:
         """See `Engine.flush`."""
         self._backlog.write()
         datasync(self._descriptor)
 
+    @override
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
         return EngineStats(self._user_bytes, self._written_end - self._opened_end)
 
+    @override
     def close(self) -> None:
         """Close the file, and store the signed head in `head.json`.
 

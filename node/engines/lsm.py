@@ -10,7 +10,7 @@ import re
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import rocksdict
 
@@ -74,6 +74,7 @@ class RocksEngine(Engine[bytes]):
         options.enable_statistics()
         return options
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
         key = as_bytes("key", key)
@@ -83,6 +84,7 @@ class RocksEngine(Engine[bytes]):
             raise self._failure(error) from None
         return value
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with start ≤ key < end, in order."""
         start, end = as_bytes("start", start), as_bytes("end", end)
@@ -92,6 +94,7 @@ class RocksEngine(Engine[bytes]):
         bounded.set_iterate_upper_bound(end)
         return self._items(start, bounded)
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Apply the changes as one atomic write, without a sync. A value of None deletes its key."""
         batch = rocksdict.WriteBatch(raw_mode=True)
@@ -108,11 +111,13 @@ class RocksEngine(Engine[bytes]):
             raise self._failure(error) from None
         self._user_bytes += size
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield all rows from one iterator, which does not see later writes."""
         for key, value in self._items(b"", rocksdict.ReadOptions()):
             yield key, value, 0
 
+    @override
     def flush(self) -> None:
         """Sync RocksDB's own write-ahead log, which makes all changes durable."""
         try:
@@ -120,11 +125,13 @@ class RocksEngine(Engine[bytes]):
         except Exception as error:
             raise self._failure(error) from None
 
+    @override
     def stats(self) -> EngineStats:
         """Add up what RocksDB has counted for its log, its flushes and its compactions."""
         counts = _WRITTEN.findall(self._options.get_statistics() or "")
         return EngineStats(self._user_bytes, sum(map(int, counts)))
 
+    @override
     def close(self) -> None:
         """See `Engine.close`."""
         try:
@@ -155,6 +162,7 @@ class RocksEngine(Engine[bytes]):
 class BlobEngine(RocksEngine):
     """RocksDB with separated values."""
 
+    @override
     def _make_options(self) -> rocksdict.Options:
         """Extend the settings, so that values of `BLOB_BYTES_MIN` or more go to separate, garbage-collected files."""
         options = super()._make_options()

@@ -3,7 +3,7 @@
 import gc
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
-from typing import Final
+from typing import Final, override
 
 from node.engines.index import KeyIndex
 from node.engines.protocol import Change, Engine, EngineStats, Row
@@ -25,10 +25,12 @@ class MemoryEngine[V](Engine[V]):
         if type(self) is MemoryEngine:
             self.get = self._values.get  # type: ignore[method-assign, assignment]  # the same result
 
+    @override
     def get(self, key: bytes) -> V | None:
         """See `Engine.get`."""
         return self._values.get(key)
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
         """Yield the (key, value) pairs with start ≤ key < end, in order."""
         value_of = self._values.__getitem__
@@ -38,6 +40,7 @@ class MemoryEngine[V](Engine[V]):
         row_runs = (zip(keys, list(map(value_of, keys)), strict=True) for keys in runs)
         return chain.from_iterable(row_runs)
 
+    @override
     def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
         """Apply the changes in order, and keep the index of keys up to date. A value of None deletes its key."""
         values = self._values
@@ -58,6 +61,7 @@ class MemoryEngine[V](Engine[V]):
         if removed:
             self._index.discard_all(removed)
 
+    @override
     def snapshot(self) -> Generator[Row[V]]:
         """Yield all rows as (key, value, 0) from a shallow copy, so that writes may continue meanwhile.
 
@@ -71,12 +75,15 @@ class MemoryEngine[V](Engine[V]):
         while keys:
             yield keys.pop(), values.pop(), 0
 
+    @override
     def flush(self) -> None:
         """Do nothing: there is no file."""
 
+    @override
     def stats(self) -> EngineStats:
         """Return zeros: there is no file."""
         return EngineStats()
 
+    @override
     def close(self) -> None:
         """Do nothing: there is no file."""

@@ -17,7 +17,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from heapq import merge
 from operator import itemgetter
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from node.engines.arguments import byte_changes
 from node.engines.memory import MemoryEngine
@@ -112,10 +112,12 @@ class OverflowEngine(Engine[bytes]):
         deleted key, `(None,)`, differs from an unchanged one."""
 
     @property
+    @override
     def is_behind(self) -> bool:
         """See `Engine.is_behind`."""
         return self._inner is None or bool(self._backlog.batches)
 
+    @override
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. A change that waits in the backlog overrides the stored value."""
         if (changed := self._newest.get(key)) is not None:
@@ -123,6 +125,7 @@ class OverflowEngine(Engine[bytes]):
             return changed[0]
         return None if self._inner is None else self._inner.get(key)
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with start ≤ key < end, in order: the stored rows, merged with the backlog."""
         stored = iter(()) if self._inner is None else self._inner.scan(start, end)
@@ -134,6 +137,7 @@ class OverflowEngine(Engine[bytes]):
         changed = ((key, value) for key, (value,) in newest if value is not None)
         return merge(unchanged, changed, key=itemgetter(0))
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Write the changes to the inner engine. On a full disk, keep them in the backlog, where reads see them."""
         batch = byte_changes(changes)
@@ -146,6 +150,7 @@ class OverflowEngine(Engine[bytes]):
             # The whole backlog has been written, so reads can rely on the inner engine alone.
             self._newest = MemoryEngine()
 
+    @override
     def snapshot(self) -> Generator[Row[bytes]]:
         """Yield all rows: first the stored ones that the backlog does not change, then those that the backlog sets."""
         # Each value in `_newest` is a tuple of one item: the new value, or None for a deleted key.
@@ -154,6 +159,7 @@ class OverflowEngine(Engine[bytes]):
             yield from (row for row in self._inner.snapshot() if row[0] not in changed)
         yield from ((key, value, 0) for key, value in changed.items() if value is not None)
 
+    @override
     def flush(self) -> None:
         """Write as much of the backlog as fits on the disk. If none of it is left, sync the inner engine."""
         self._backlog.write()
@@ -178,12 +184,14 @@ class OverflowEngine(Engine[bytes]):
         # Without an inner engine, this write calls `create`, which deletes the old files and opens new ones.
         self.batch(rows)
 
+    @override
     def stats(self) -> EngineStats:
         """Return the counters of the inner engine, plus those of the earlier ones that `rewrite` has replaced."""
         old = self._replaced
         new = EngineStats() if self._inner is None else self._inner.stats()
         return EngineStats(old.user_bytes + new.user_bytes, old.written_bytes + new.written_bytes)
 
+    @override
     def close(self) -> None:
         """Close the inner engine. Batches in the backlog are not written, because the Raft log still has them."""
         try:

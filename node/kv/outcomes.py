@@ -7,7 +7,7 @@ read it.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from typing import overload
+from typing import overload, override
 
 import msgspec
 
@@ -129,6 +129,7 @@ class Outcomes(Sequence[Outcome]):
             place += 1
         return cut
 
+    @override
     def __len__(self) -> int:
         return self._length
 
@@ -138,6 +139,7 @@ class Outcomes(Sequence[Outcome]):
     @overload
     def __getitem__(self, place: slice) -> Outcomes: ...
 
+    @override
     def __getitem__(self, place: int | slice) -> Outcome | Outcomes:
         """Return the outcome at a position, or the outcomes of a slice, as a list would."""
         if isinstance(place, slice):
@@ -156,6 +158,7 @@ class Outcomes(Sequence[Outcome]):
         assert type(part) is Outcome
         return part
 
+    @override
     def __iter__(self) -> Iterator[Outcome]:
         """Yield every outcome in order, expanding the runs."""
         for part in self._parts:
@@ -166,6 +169,7 @@ class Outcomes(Sequence[Outcome]):
                 assert type(part) is Outcome
                 yield part
 
+    @override
     def __eq__(self, other: object) -> bool:
         """Compare with any sequence of outcomes. Two `Outcomes` are compared without expanding their runs."""
         if isinstance(other, Outcomes):
@@ -176,5 +180,6 @@ class Outcomes(Sequence[Outcome]):
 
     __hash__ = None  # type: ignore[assignment]  # it grows
 
+    @override
     def __repr__(self) -> str:
         return f"Outcomes({self._parts})"

@@ -14,7 +14,7 @@ Numbers in keys have 8 bytes, big-endian. An engine on disk holds the records as
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 
@@ -125,33 +125,40 @@ class Encoded(Engine[Any]):
     def __init__(self, engine: Engine[bytes]) -> None:
         self.inner = engine
 
+    @override
     def get(self, key: bytes) -> Record | None:
         """Return the decoded record of a key; None if there is none."""
         packed = self.inner.get(key)
         return None if packed is None else unpack_record(packed)
 
+    @override
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Record]]:
         """Return the decoded records with start ≤ key < end, in order."""
         return ((key, unpack_record(packed)) for key, packed in self.inner.scan(start, end))
 
+    @override
     def batch(self, changes: Iterable[Change[Record]], time_ms: int = 0) -> None:
         """Encode the records, and write them atomically. None deletes a key."""
         packed = [(key, None if record is None else pack(record)) for key, record in changes]
         self.inner.batch(packed, time_ms)
 
+    @override
     def snapshot(self) -> Generator[Row[Record]]:
         """See `Engine.snapshot`. Each record is decoded: a damaged one must not replace the log."""
         for key, packed, time_ms in self.inner.snapshot():
             yield key, None if packed is None else unpack_record(packed), time_ms
 
+    @override
     def flush(self) -> None:
         """See `Engine.flush`."""
         self.inner.flush()
 
+    @override
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
         return self.inner.stats()
 
+    @override
     def close(self) -> None:
         """See `Engine.close`."""
         self.inner.close()

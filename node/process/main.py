@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NoReturn, override
 
 from node.config import NodeConfig
 from node.console import say
@@ -263,6 +263,7 @@ def _starting(config: NodeConfig) -> Iterator[None]:
 class _Parser(argparse.ArgumentParser):
     """Exits with the node's own code for wrong usage, and not with argparse's 2."""
 
+    @override
     def error(self, message: str) -> NoReturn:
         raise StartError(NodeExit.USAGE, f"{message}; see: {self.prog} --help")
 

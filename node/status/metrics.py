@@ -8,7 +8,7 @@ on the wire, frozen dataclasses on both sides of it. A test holds the two to eac
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, override
 
 import msgspec
 
@@ -213,6 +213,7 @@ class LagSnapshot:
     can_lead: bool
     is_caught_up: bool
 
+    @override
     def __str__(self) -> str:
         """Return a text like "needs 1.5 s to fetch". Only times below 2 s have a decimal."""
         seconds = self.ms / 1000

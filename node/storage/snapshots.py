@@ -35,7 +35,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from struct import Struct
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 import msgspec
 from msgspec.structs import replace
@@ -305,9 +305,11 @@ class ReceivedSnapshot(SnapshotWriter):
     _unfinished = ".fetched.tmp"  # our own snapshot may have the same place, and be written now
     is_allocating = False
 
+    @override
     def _begin(self) -> None:
         """Wait for the sender's header, which is in the first piece."""
 
+    @override
     def write(self, chunk: bytes) -> None:
         """Queue the next piece of the fetched file.
 
@@ -340,6 +342,7 @@ class ReceivedSnapshot(SnapshotWriter):
         self.is_allocating = True
         self._store.runner.run([Allocate(self._temporary, size)], allocated)
 
+    @override
     def finish(self) -> None:
         """Check the file and give it its name. `done` follows."""
         self._end()

@@ -10,7 +10,7 @@ import functools
 import os
 import threading
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, override
 
 POSTPONED: Final = threading.RLock()
 """A fork in another thread waits for this lock. Hold it from creating a descriptor until it is withheld."""
@@ -58,10 +58,12 @@ class _ParentsBlock[T](contextlib.AbstractContextManager[T]):
         self._block = block
         self._pid = os.getpid()
 
+    @override
     def __enter__(self) -> T:
         __tracebackhide__ = True
         return self._block.__enter__()
 
+    @override
     def __exit__(self, *error: Any) -> bool | None:
         """Run the wrapped clean-up in the process that created the block. In a forked child, skip it."""
         __tracebackhide__ = True

@@ -5,11 +5,13 @@ when an `__enter__` written in Python returns.
 """
 
 from _thread import RLock
+from typing import override
 
 
 class Mutex(RLock):  # type: ignore[misc]  # CPython allows subclasses, and only this lock knows its owner
     """Not reentrant: a signal handler that enters it again gets a `RuntimeError`."""
 
+    @override
     def __enter__(self) -> bool:  # type: ignore[override]  # `with` gives no arguments
         """Acquire the lock. If a signal handler raises right after that, release it again."""
         is_owned = self._is_owned  # type: ignore[attr-defined]  # `threading.Condition` uses it too

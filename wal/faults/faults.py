@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from typing import Final, Literal, get_args
+from typing import Final, Literal, get_args, override
 
 import msgspec
 
@@ -82,6 +82,7 @@ class DiskFault:
         if self.kind == "full":
             as_number("quota", self.quota)
 
+    @override
     def __str__(self) -> str:
         """Describe the fault in one line, such as "sync fails with EIO, once, for 5 s"."""
         match self.kind:

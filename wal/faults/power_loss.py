@@ -32,7 +32,7 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import Final, Literal
+from typing import Final, Literal, override
 
 import msgspec
 
@@ -75,6 +75,7 @@ class Torn(msgspec.Struct, frozen=True):
     names_kept: int
     names: int
 
+    @override
     def __str__(self) -> str:
         """Return it as readable text."""
         return (

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from wal.bookmark import BOOKMARK_NAME
 from wal.errors import CorruptLogError, FrameError, OtherFormatError
@@ -230,6 +230,7 @@ class _Sample(GroupLog):
     named: set[int] = field(default_factory=set)
     """Gets the indexes that truncations, releases and copies name. Recovery looks up no other batch."""
 
+    @override
     def place(self, ref: BatchRef) -> None:
         """Remember a batch only if it has no body, or contains one of the `kept` indexes."""
         # Find the first kept index that is not before the batch.
@@ -238,6 +239,7 @@ class _Sample(GroupLog):
         if not ref.size or has_kept_index:
             GroupLog.place(self, ref)
 
+    @override
     def _move(self, ref: BatchRef) -> None:
         """Handle the copy of a batch, in either pass of `recover_sparsely`.
 
@@ -249,10 +251,12 @@ class _Sample(GroupLog):
         if self.kept:
             GroupLog._move(self, ref)
 
+    @override
     def _truncate(self, index: int) -> None:
         self.named.add(index)
         GroupLog._truncate(self, index)
 
+    @override
     def _release(self, index: int, term: int) -> None:
         self.named.add(index)
         GroupLog._release(self, index, term)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.analytics import living
 from cluster.bench.analytics.cluster_tables import tables
@@ -43,12 +43,14 @@ class AnalyticsBench(Bench):
     seconds: float = 30.0
     native_only: bool = False
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         # Two logs of the `tables` grow in each round, by three copies of up to 100 MiB a second.
         logs_mib = 600 * (self.rounds + 1) * self.seconds / 15 if "tables" in self.parts else 0
         return Needs(max(8_000, 2_000 + round(logs_mib)) * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         directory, rounds = self.directory, self.rounds

@@ -10,7 +10,7 @@ import sys
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import ChildError
 from cluster.bench.client import client, server
@@ -40,10 +40,12 @@ class ClientBench(Bench):
     seconds: float = 3.0
     rounds: int = 5
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(has_servers=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Each round has a new server."""
         recipe = self.directory / "registers.toml"

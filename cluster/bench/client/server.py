@@ -5,7 +5,7 @@ Each one is answered with the value that the key had.
 
 import asyncio
 import sys
-from typing import cast
+from typing import cast, override
 
 VALUES: dict[bytes, bytes] = {}
 
@@ -16,10 +16,12 @@ class Registers(asyncio.Protocol):
     _transport: asyncio.Transport
     _line = b""
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See `asyncio.Protocol`."""
         self._transport = cast("asyncio.Transport", transport)
 
+    @override
     def data_received(self, data: bytes) -> None:
         """See `asyncio.Protocol`."""
         self._line += data

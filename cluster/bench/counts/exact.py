@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from functools import cache, partial
 from types import FrameType
-from typing import Any, Final, cast
+from typing import Any, Final, cast, override
 
 import msgspec
 
@@ -70,9 +70,11 @@ class _OwnedHeap(EventHeap):
 
     owner = _CLIENT
 
+    @override
     def at(self, time: int, action: Action, *arguments: Any) -> None:
         super().at(time, self.run_as, self.owner, action, *arguments)
 
+    @override
     def after(self, delay: int, action: Action, *arguments: Any) -> None:
         self.at(self.now + delay, action, *arguments)
 

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import psutil
 
@@ -68,10 +68,12 @@ class CountsBench(Bench):
     requests: int = 300
     top: int = 0
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(3 * 256 * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """No figure has a goal. A count that is unknown is None, and the row's `note` says why."""
         parts = {

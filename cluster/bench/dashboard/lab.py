@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import ChildError, wait_until
 from cluster.bench.dashboard.run import CPU_MAX, ECHO_MS_MAX, SETTLE_S, press, shown
@@ -42,10 +42,12 @@ class LabBench(Bench):
     rounds: int = 5
     round_s: float = 6.0
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2_000_000_000, linux=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Compare the two loads by turns. Then watch the screen under its own load."""
         with Stage(NODES, self.directory / "ours") as stage, shown(stage, 1) as (screen,):

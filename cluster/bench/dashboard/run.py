@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.dashboard.screens import Screen, pump, shut
 from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
@@ -72,10 +72,12 @@ class DashboardBench(Bench):
     round_s: float = 8.0
     warm: bool = True
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(8_000_000_000, linux=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Find the full load, watch one dashboard, and compare five with none."""
         say(f"{self.nodes} nodes: starting and warming up")

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.bench.dlog.stage import TIMEOUT_S, staged
 from cluster.bench.fixed_work import (
@@ -90,15 +90,18 @@ class EmulatedDlogBench(Bench):
     rounds: int = LEAST_ROUNDS
     seconds: float = TURN_S
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(self.nodes[-1] * 512 * MIB, linux=True)
 
     @property
+    @override
     def is_quick(self) -> bool:
         """In a shorter turn, the few copysets of the records are spread too unevenly."""
         return self.rounds < LEAST_ROUNDS or self.seconds < TURN_S
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure one sequencer, and then clusters in which every node is one."""
         short = replace(self, seconds=self.seconds / 3)

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.dlog.run import write_for
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
@@ -45,10 +45,12 @@ class ExactlyOnceBench(Bench):
     rounds: int = 5
     on: str = ""
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2_000 * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Each round has single writes in a random order, and then the rates."""
         times, rates = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)

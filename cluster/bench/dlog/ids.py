@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise, product
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns
 from cluster.bench.page import Section
@@ -27,10 +27,12 @@ class IdsBench(Bench):
     directory: Path
     target: int = 10**9
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2 * self.target)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure the counters, and then the ids."""
         directory, target = self.directory, self.target

@@ -9,7 +9,7 @@ from functools import partial
 from math import comb
 from pathlib import Path
 from statistics import fmean
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.dlog.stage import TIMEOUT_S, staged
 from cluster.bench.harness import Bench, Needs, Results, Say, Turns
@@ -47,6 +47,7 @@ class DataLossLab(Bench):
     rounds: int = 3
     seed: int | None = None
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         if 2 * self.kill >= self.nodes:
@@ -54,6 +55,7 @@ class DataLossLab(Bench):
             raise UsageError(f"{text}, because Raft needs a majority to keep the epochs")
         return Needs(self.nodes * 32 * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Each round has a new cluster."""
         rows, chance = [], random.Random(self.seed)

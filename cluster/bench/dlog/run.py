@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.dlog import jetstream
 from cluster.bench.dlog.split import split_and_merge
@@ -62,6 +62,7 @@ class DlogBench(Bench):
     on: str = ""
     least_s: float = LEAST_S
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         if self.on and "failover" in self.parts:
@@ -70,6 +71,7 @@ class DlogBench(Bench):
         has_nats = "failover" in self.parts and jetstream.program() is not None
         return Needs(4_000 * MIB, linux="speed" in self.parts, has_servers=has_nats)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         parts = {

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.charts import Chart
 from cluster.bench.dlog.stage import staged
@@ -128,6 +128,7 @@ class _QuietWorld(World):
             self._loop.run(self.heap.now)
         return row.value
 
+    @override
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if target < 0:
             self._client.receive(source, frame)
@@ -146,10 +147,12 @@ class SkewBench(Bench):
     transactions: int = 1_000
     seconds: float = 5.0
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(1_000 * MIB)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run a trial for each part, skew and source."""
         rows = []

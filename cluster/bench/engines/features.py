@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import ChildError
 from cluster.bench.harness import Bench, Needs, Results, Say, temporary
@@ -32,11 +32,13 @@ class BadgerBench(Bench):
     name = "badger"
     directory: Path
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         require_engine(BADGER)
         return Needs(1 << 28)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run all experiments."""
         say(", ".join(_TRIALS))

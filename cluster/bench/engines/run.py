@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 import psutil
 
@@ -83,6 +83,7 @@ class EnginesBench(Bench):
     single_puts: int = 1_000
     read_s: float = 0.2
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         for name in ("ledger", *self.names):
@@ -95,10 +96,12 @@ class EnginesBench(Bench):
         return Needs(5 * largest, linux=True)
 
     @property
+    @override
     def is_quick(self) -> bool:
         """See `Bench`."""
         return self.rounds < LEAST_ROUNDS or self.scale > VERDICT_SCALE_MAX
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure a store that writes everything three times, and then the engines."""
         with _store(SELF_TEST, self.directory) as store:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, override
 
 from node.engines.directory import engine_class
 from node.engines.ledger import CheckedLedger, LedgerEngine
@@ -41,6 +41,7 @@ class Thrice(MemoryEngine[bytes]):
         super().__init__()
         self._file = (directory / "copies").open("wb", buffering=0)
 
+    @override
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """Write every key and value three times."""
         self._file.write(3 * b"".join(key + (value or b"") for key, value in changes))

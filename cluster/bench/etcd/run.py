@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
@@ -88,6 +88,7 @@ class EtcdBench(Bench):
     """Whether the keys are written in their order. Then neighbours also lie together in memory."""
     least_s: float = LEAST_S
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         has_real_etcd = set(self.parts) != {"keys"}
@@ -99,6 +100,7 @@ class EtcdBench(Bench):
             require_etcd()
         return Needs(10_000 * self.keys, has_servers=has_real_etcd)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         rows: list[Row] = []

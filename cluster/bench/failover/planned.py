@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from cluster.bench.clusters import READY_TIMEOUT_S
 from cluster.bench.harness import Bench, Needs, Results, Say
@@ -53,12 +53,14 @@ class PlannedBench(Bench):
     rounds: int = 3
     peers: bool = False
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         if self.peers:
             require("etcd", "aetcd")
         return Needs(has_servers=self.peers)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure every case on each preset and side."""
         sides: dict[str, Path | None] = {"ours": None}

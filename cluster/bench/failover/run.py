@@ -26,7 +26,7 @@ from dataclasses import dataclass, fields
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.failover.ours import OurSide
 from cluster.bench.failover.outage import Outage
@@ -62,10 +62,12 @@ class FailoverBench(Bench):
     rounds: int = 50
     peers: bool = False
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(has_servers=self.peers)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure every case on every side, by turns."""
         busy = os.getloadavg()[0] > BUSY_LOAD * usable_cpus()

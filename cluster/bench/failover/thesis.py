@@ -12,7 +12,7 @@ import statistics
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.bench.children import ChildError, wait_until
 from cluster.bench.clusters import launched
@@ -66,6 +66,7 @@ class ThesisBench(Bench):
     directory: Path
     rounds: int = 50
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure each case on a cluster of its own."""
         return Results([self._row(case, say) for case in CASES], [])

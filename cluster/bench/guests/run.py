@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.clusters import launched
 from cluster.bench.guests import relay
@@ -48,6 +48,7 @@ class GuestsBench(Bench):
     raft: Path | None = None
     """A Python program for lin-kv that offers `reset`. Without it, the simulator is not measured."""
 
+    @override
     def measure(self, say: Say) -> Results:
         """Each round has new clusters."""
         (rounds,) = by_turns({"all": partial(_round, self)}, self.rounds, say).values()

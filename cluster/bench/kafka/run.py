@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import run_python
 from cluster.bench.clusters import cores_used, family_cpu_seconds
@@ -59,6 +59,7 @@ class KafkaBench(Bench):
     partitions: int = 1_000
     least_s: float = LEAST_S
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         require_extra("kafka", "kafka")
@@ -78,6 +79,7 @@ class KafkaBench(Bench):
         has_real_kafka = bool({"real", "flight", "transactions"} & {*self.parts})
         return Needs(disk_bytes, has_servers=has_real_kafka)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Raises `CommandError` with `Exit.FAILED` for a wrong answer. Only the part `transactions` has goals."""
         parts = {"records": _records, "idle": _idle, "metadata": _metadata}

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.children import wait_until
 from cluster.bench.clusters import launched
@@ -71,6 +71,7 @@ class KubernetesBench(Bench):
     objects: int = 2_500
     rounds: int = 5
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         if missing := missing_program():
@@ -81,6 +82,7 @@ class KubernetesBench(Bench):
             require_engine(engine)
         return Needs(4 << 30, linux="written" in self.parts, has_servers=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts. Each turn is a row."""
         rows: list[Row] = []

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.children import ChildError, free_ports, wait_until
 from cluster.common.closing import Closing
@@ -65,6 +65,7 @@ class ApiServer(Closing):
             wait_until(self._is_ready, "kube-apiserver does not become ready")
             opening.pop_all()
 
+    @override
     def close(self) -> None:
         """Kill it. All its state is in the store."""
         self._process.kill()

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from cluster.bench.children import ChildError, wait_until
 from cluster.bench.kubernetes.server import UNANSWERED, ApiServer
@@ -77,6 +77,7 @@ class Traffic(Closing):
         self._watcher = self._pool.submit(self._watch)
         self._writers = [self._pool.submit(self._write, number) for number in range(WRITERS)]
 
+    @override
     def close(self) -> None:
         """End the threads."""
         self._stop_writing.set()

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.bench.children import ANSWER_TIMEOUT_S
 from cluster.bench.clusters import launched
@@ -91,15 +91,18 @@ class EmulatedPaperBench(Bench):
     rounds: int = LEAST_ROUNDS
     seconds: float = 2.0
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2 * self.nodes[-1] * 256 * MIB, linux=True)
 
     @property
+    @override
     def is_quick(self) -> bool:
         """See `Bench`."""
         return self.rounds < LEAST_ROUNDS or self.seconds < LEAST_S
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure both systems in each setting."""
         rows, logs = list[Row](), list[_Target]()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.bench.harness import LEAST_ROUNDS, LEAST_S, Bench, Needs, Results, Row, Say, run_bench
 from cluster.bench.paper import programs
@@ -51,15 +51,18 @@ class PaperBench(Bench):
     seconds: float = LEAST_S
     watch: Watch = lambda _: None
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2 * max(self.nodes, default=0) * NODE_BYTES)
 
     @property
+    @override
     def is_quick(self) -> bool:
         """See `Bench`."""
         return bool(self.nodes) and (self.rounds < LEAST_ROUNDS or self.seconds < LEAST_S)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure the three systems, and run the two programs."""
         with Logs(max(self.nodes, default=0), self.directory / "logs") as logs:

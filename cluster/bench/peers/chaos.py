@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec.structs import replace
 
@@ -56,6 +56,7 @@ class PeersBench(Bench):
     names: Sequence[str] = SCENARIOS
     seed: int = 1
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         require_peers()
@@ -65,6 +66,7 @@ class PeersBench(Bench):
             raise UnfitEnvironmentError(str(error)) from None
         return Needs(has_servers=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run each scenario on each product."""
         etcd = require_peers()

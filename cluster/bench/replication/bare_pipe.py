@@ -58,7 +58,7 @@ from dataclasses import asdict, dataclass
 from functools import lru_cache
 from pathlib import Path
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 import zmq
 
@@ -316,6 +316,7 @@ class Leader(Node):
                 self._commit = durable[self._quorum_at]
                 self._apply()
 
+    @override
     def asked(self) -> None:
         """Ask every follower for its counters. `_take_acks` receives the answers."""
         self._answers = {b"1": self.counters()}
@@ -387,6 +388,7 @@ class Follower(Node):
         self._leader = self.socket(zmq.DEALER, identity)
         self._leader.connect(f"ipc://{directory}/peers")
 
+    @override
     def asked(self) -> None:
         """Print the own counters."""
         tell(nodes=[self.counters()])

@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.charts import Chart
 from cluster.bench.clusters import READY_TIMEOUT_S
@@ -45,10 +45,12 @@ class BatchingBench(Bench):
     with_peers: bool = False
     seconds: float = 15
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(has_servers=self.with_peers)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure each rate with the cluster's own load."""
         sides: dict[str, Path | None] = {"ours": None}

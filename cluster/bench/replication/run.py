@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
 from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
@@ -96,6 +96,7 @@ class ReplicationBench(Bench):
         found += [(case, "goals") for case in GOAL_CASES.get(nodes, (SMALL,))]
         return sorted(each for each in found if each[1] in self.parts)
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         if "peers" in self.parts:
@@ -118,6 +119,7 @@ class ReplicationBench(Bench):
             has_servers |= newest_etcd() is not None
         return Needs(largest, linux=True, has_servers=has_servers)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         rows: list[Row] = []

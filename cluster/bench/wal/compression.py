@@ -17,7 +17,7 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from struct import pack
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns, medians_of, repeated
 from cluster.bench.page import Columns, Section, spread_of, table
@@ -52,6 +52,7 @@ class CompressionBench(Bench):
     """Uncompressed bytes per measurement."""
     least_s: float = LEAST_S
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure every codec with every input."""
         codecs, place = list(_installed(say)), self.directory / "log"

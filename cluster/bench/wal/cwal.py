@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.bench.harness import (
     LEAST_S,
@@ -82,6 +82,7 @@ class CwalBench(Bench):
     read_megabytes: int = 64
     least_s: float = LEAST_S
 
+    @override
     def measure(self, say: Say) -> Results:
         """Measure every variant of writing and reading."""
         say("writing")

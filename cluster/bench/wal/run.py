@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 import psutil
 
@@ -109,6 +109,7 @@ class WalBench(Bench):
         """Size of the log whose scan is measured for its memory; 0: none."""
         return 0 if self.quick or self.core else 4 << 30
 
+    @override
     def needs(self) -> Needs:
         """See `Bench`."""
         largest = (
@@ -118,6 +119,7 @@ class WalBench(Bench):
         )
         return Needs(largest + (1 << 28), linux=True)
 
+    @override
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         company = Company()

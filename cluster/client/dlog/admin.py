@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace as with_fields
 from functools import partial
-from typing import Any, Final, Self, SupportsIndex
+from typing import Any, Final, Self, SupportsIndex, override
 
 from msgspec.structs import replace
 
@@ -116,6 +116,7 @@ class Admin(Closing):
         self._guard: Guard | None = Guard(self.map)
         """Refuses changes that would damage a view or an archive. None after `allowing_reserved`."""
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self.session.close()

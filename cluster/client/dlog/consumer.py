@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
-from typing import Literal, SupportsIndex
+from typing import Literal, SupportsIndex, override
 
 from cluster.client.connections import Endpoints
 from cluster.client.dlog.admin import TIMEOUT_S, Admin
@@ -108,6 +108,7 @@ class Consumer(Closing):
             found = self._admin.offsets(self._log, self._numbers(), committed=True)
         return {number: offsets.stop for number, offsets in found.items()}
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self._admin.close()

@@ -14,7 +14,7 @@ mark.
 import contextlib
 import threading
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 import zmq
 
@@ -138,6 +138,7 @@ class Ids(Closing):
         self._checked_at = -float("inf")
         """When the list of coordinators was last read."""
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self._disconnect()

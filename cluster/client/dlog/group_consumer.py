@@ -16,7 +16,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
-from typing import Final, Literal
+from typing import Final, Literal, override
 
 from cluster.client.connections import Endpoints, hardware_margin_s
 from cluster.client.dlog.admin import TIMEOUT_S, Admin
@@ -120,6 +120,7 @@ class GroupConsumer(Closing):
             self.close()
             raise
 
+    @override
     def close(self) -> None:
         """Leave the group. This commits nothing."""
         self.rewind()

@@ -1,7 +1,7 @@
 """The replicated map for the coroutines of `node.dlog.loop`. A `Session` or the simulator does the I/O."""
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, override
 
 import msgspec
 
@@ -150,6 +150,7 @@ class _FencedMap(Map):
         self._guard = guard
         self._refusal = refusal
 
+    @override
     async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
         """As `Map.change`, but raise `refusal()` if the guard does not hold.
 

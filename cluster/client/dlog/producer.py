@@ -16,7 +16,7 @@ from concurrent.futures import Future, wait
 from functools import cached_property
 from itertools import accumulate
 from sys import is_finalizing
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from cluster.client.connections import Endpoints
 from cluster.client.dlog.admin import TIMEOUT_S, Admin
@@ -302,6 +302,7 @@ class Producer(Closing):
             future.result()
         self.check()
 
+    @override
     def close(self) -> None:
         """Flush, and close the connections."""
         try:
@@ -321,6 +322,7 @@ class Producer(Closing):
             self._errors.clear()
             self._changed.notify_all()
 
+    @override
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Close. After an exception, do not wait for pending records."""
         if kind is None:

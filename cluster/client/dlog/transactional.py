@@ -18,7 +18,7 @@ import contextlib
 import secrets
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client.connections import Endpoints
 from cluster.client.dlog.admin import TIMEOUT_S, Admin
@@ -82,6 +82,7 @@ class TransactionalProducer(Closing):
             self._admin.close()
             raise
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self._drop_producers()

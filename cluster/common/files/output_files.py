@@ -19,7 +19,7 @@ import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import BinaryIO, Final, TextIO
+from typing import BinaryIO, Final, TextIO, override
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.files.output_kinds import PRIVATE, OutputKind
@@ -100,6 +100,7 @@ def text_of(file: BinaryIO) -> TextIO:
 
 
 class _Text(io.TextIOWrapper):
+    @override
     def close(self) -> None:
         """The file belongs to `open_output`."""
 

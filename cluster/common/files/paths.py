@@ -74,7 +74,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.names import NUMBERED
@@ -196,6 +196,7 @@ class Holder:
     run_dir: str
     data_dir: str
 
+    @override
     def __str__(self) -> str:
         return f"cluster {self.name!r} (supervisor pid {self.pid})"
 

@@ -9,7 +9,7 @@ import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import did_you_mean
@@ -25,6 +25,7 @@ class Command(ABC):
     def words(self) -> list[str]:
         """The arguments of `raftdeck`."""
 
+    @override
     def __str__(self) -> str:
         return shlex.join(self.words)
 

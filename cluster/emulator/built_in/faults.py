@@ -5,7 +5,7 @@ import resource
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.emulator.faults.rounds import churn, storm
 from cluster.emulator.supervisor.inject.by_hand import time_out
@@ -79,6 +79,7 @@ class BuiltInInjector(Injector):
         "timeout": time_out,
     }
 
+    @override
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
         """See `Injector`. A node without descriptors cannot open their file, so the request carries them."""
         process, args = self._operations.processes.get(node), {}

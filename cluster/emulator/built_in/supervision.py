@@ -2,6 +2,7 @@
 
 import contextlib
 from pathlib import Path
+from typing import override
 
 from cluster.common.files.timeline import running_timeline
 from cluster.emulator.spec import ClusterSpec
@@ -13,6 +14,7 @@ class BuiltInSupervision(Supervision):
     """See `Supervision`."""
 
     @classmethod
+    @override
     def occupy(
         cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
     ) -> contextlib.AbstractContextManager[object]:  # fmt: skip

@@ -6,7 +6,7 @@ imported late, because most connections to a cluster cause no fault.
 
 from collections.abc import Callable, Collection
 from inspect import Parameter, Signature
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.result import ActionResult
@@ -26,6 +26,7 @@ class Verbs:
         self._group = group
         self._act = act
 
+    @override
     def __dir__(self) -> list[str]:
         from cluster.emulator.faults.table import ACTIONS
 

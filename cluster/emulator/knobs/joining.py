@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Self
+from typing import Final, Self, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.command_line import Command, Syntax
@@ -28,6 +28,7 @@ class Joining(Command):
         return cls(int(count), "--learner" in switches, values.get("--region", ""))
 
     @property
+    @override
     def words(self) -> list[str]:
         """See `Command`."""
         words = ["node", "add"]

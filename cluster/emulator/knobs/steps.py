@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final, Self
+from typing import Final, Self, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.command_line import Command, Syntax
@@ -43,6 +43,7 @@ class Tune(Command):
         return cls(changes, "--unsafe" in switches, "--restart" in switches)
 
     @property
+    @override
     def words(self) -> list[str]:
         """See `Command`."""
         words = ["tune"]

@@ -10,7 +10,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable
 from itertools import pairwise
-from typing import Final
+from typing import Final, override
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError
@@ -127,6 +127,7 @@ class Probe(AckTimes, Closing):
         )
         self._thread.start()
 
+    @override
     def close(self) -> None:
         """End the thread after its present attempt."""
         self._closing.set()

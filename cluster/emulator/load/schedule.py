@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator
 from itertools import repeat
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 if TYPE_CHECKING:
     from cluster.emulator.load.arrivals import PoissonArrivals
@@ -42,6 +42,7 @@ class Schedule:
 class _Timetable(Schedule):
     """A schedule in which each operation has its own time."""
 
+    @override
     def take(self, first: int, count_max: int, now: int) -> Iterator[int]:
         """See `Schedule`. This must stay lazy: observers read the time of each operation between two steps."""
         for number in range(first, first + count_max):
@@ -62,6 +63,7 @@ class _OpenLoop(_Timetable):
         super().__init__()
         self._rate = rate
 
+    @override
     def due_ns(self, number: int, now: int) -> int:
         """See `Schedule`."""
         return self.started_ns + int(number / self._rate * 1e9)
@@ -75,10 +77,12 @@ class _Ceiling(_OpenLoop):
         self._skipped_ns = 0
         """The time that stalls have cost. All later operations are due so much later."""
 
+    @override
     def due_ns(self, number: int, now: int) -> int:
         """See `Schedule`."""
         return super().due_ns(number, now) + self._skipped_ns
 
+    @override
     def _begin(self, due: int, now: int) -> int:
         self._skipped_ns += max(0, now - due - _LATE_NS_MAX)
         return now
@@ -91,10 +95,12 @@ class _Poisson(_Timetable):
         super().__init__()
         self._arrivals = arrivals
 
+    @override
     def due_ns(self, number: int, now: int) -> int:
         """See `Schedule`."""
         return self._arrivals.first_ns(now)
 
+    @override
     def _begin(self, due: int, now: int) -> int:
         return self._arrivals.take()
 

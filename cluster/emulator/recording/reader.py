@@ -12,7 +12,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, fields
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 import msgpack
 import msgspec
@@ -170,6 +170,7 @@ class Recording(Closing):
         recording._chunk_damage = tuple(damage)
         return recording
 
+    @override
     def close(self) -> None:
         """Close the file."""
         self._database.close()

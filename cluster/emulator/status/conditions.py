@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import UsageError
 from cluster.emulator.kind.parts import part_named
@@ -67,6 +67,7 @@ class _Condition:
     part: str = ""
     """The part of a recipe to which it is limited."""
 
+    @override
     def __str__(self) -> str:
         name = f"{self.part}:{self.name}" if self.part else self.name
         return f"{name}{self.relation}{'all' if self.wanted is None else self.wanted}"
@@ -97,6 +98,7 @@ class Conditions(Expectation):
 
     terms: tuple[_Condition, ...]
 
+    @override
     def __str__(self) -> str:
         return ",".join(map(str, self.terms))
 

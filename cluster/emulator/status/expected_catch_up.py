@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 from math import inf
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import UsageError
 from cluster.emulator.status.catch_up import CAUGHT_UP, outcome_text
@@ -27,6 +27,7 @@ class ExpectedCatchUp(Expectation):
     entries_min: int
     seconds_max: float
 
+    @override
     def __str__(self) -> str:
         words = [CAUGHT_UP, self.selector]
         if self.by:

@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, override
 
 HOLD: Final = "net-hold"
 """The verb that holds messages and timers."""
@@ -68,6 +68,7 @@ class FaultTruth:
         """Tell whether it cuts the Appends of a leader to a follower, or their replies."""
         return self.cuts("Append", sender, receiver) or self.cuts("AppendReply", receiver, sender)
 
+    @override
     def __str__(self) -> str:
         """Return one line with the proof."""
         state = "stands" if self.ended_unix_ms is None else "over"

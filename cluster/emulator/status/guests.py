@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 
@@ -41,6 +41,7 @@ class Mistake(msgspec.Struct, frozen=True):
     stderr: tuple[str, ...] = ()
     """The last lines that it had written there."""
 
+    @override
     def __str__(self) -> str:
         lines = ["Its last lines on stderr:", *(f"  {line}" for line in self.stderr)]
         return "\n".join([self.text, *(lines if self.stderr else ["It wrote nothing to stderr."])])

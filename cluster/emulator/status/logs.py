@@ -6,7 +6,7 @@ bar, the commit index is not compared.
 
 import re
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import UsageError
 from cluster.common.names import NUMBERED
@@ -39,6 +39,7 @@ class ExpectedLogs(Expectation):
 
     wanted: tuple[tuple[int, tuple[str, ...]], ...]
 
+    @override
     def __str__(self) -> str:
         logs = (" ".join([f"{NUMBERED(node)}:", *words]) for node, words in self.wanted)
         return f"logs {', '.join(logs)}"

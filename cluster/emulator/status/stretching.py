@@ -1,6 +1,6 @@
 """Tells when nodes use a longer election timeout than the one that was set (`node.raft.election.timeouts_in_force`)."""
 
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.emulator.status.frames import ClusterFrame
 from node.config import ELECTION_MS
@@ -21,6 +21,7 @@ class Stretch(NamedTuple):
         """Whether somebody has asked for a timeout below the default, and does not get it."""
         return self.set_ms < ELECTION_MS[0]
 
+    @override
     def __str__(self) -> str:
         """Return "election timeout 10 → 302 ms: CPU is busy"."""
         return f"election timeout {self.set_ms:,} → {self.used_ms:,} ms: CPU is busy"

@@ -8,7 +8,7 @@ columns of a replay (`cluster.emulator.status.narrator`).
 from collections.abc import Mapping
 from dataclasses import replace
 from signal import Signals
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.emulator.status.catch_up import CAUGHT_UP
 from cluster.emulator.status.frames import ClusterFrame
@@ -72,6 +72,7 @@ class Standing(NamedTuple):
     word: str
     style: str
 
+    @override
     def __str__(self) -> str:
         """Return sign and word."""
         return f"{self.sign} {self.word}"

@@ -15,7 +15,7 @@ the network's, and a longer one as waiting for the CPU. Only round trips are use
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 if TYPE_CHECKING:
     from node.tracing.writes import Trace
@@ -60,6 +60,7 @@ class WriteTime:
             return "CPU; it prolongs the other parts"
         return f"{name}, {100 * own / (sum(self.parts.values()) or 1):.0f} % of the time"
 
+    @override
     def __str__(self) -> str:
         """Return the line of `raftdeck status`."""
         parts = ", ".join(f"{name} {milliseconds(ms)}" for name, ms in self.parts.items())

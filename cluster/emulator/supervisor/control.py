@@ -11,7 +11,7 @@ import os
 import struct
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, override
 
 import msgpack
 import msgspec
@@ -76,6 +76,7 @@ class Control(Closing):
         self._number = self._supervisor = 0
         self._pid = os.getpid()
 
+    @override
     def close(self) -> None:
         """Close the connection. The supervisor continues."""
         self._socket.close()
@@ -224,6 +225,7 @@ class MessageFeed(Closing):
         """Renew the lease, and fetch no record."""
         self._control.request("messages", {"since": 1 << 62, "watch_ms": round(LEASE_S * 1000)})
 
+    @override
     def close(self) -> None:
         """Disconnect. The lease ends by itself."""
         self._control.close()

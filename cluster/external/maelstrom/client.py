@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from pathlib import Path
 from sys import is_finalizing
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 
@@ -114,6 +114,7 @@ class GuestClient(Closing):
         """Do `submit`, and wait for the result."""
         return self.submit(node, body, name=name, timeout_s=timeout_s).result()
 
+    @override
     def close(self) -> None:
         """Disconnect. Open requests end with `TimeoutError`."""
         if is_finalizing():

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 import msgspec
 
@@ -155,6 +155,7 @@ class Host(Wrapper):
             streams.flush()
             is_asked = (admin.report_notes() or is_asked) and self._has_request()
 
+    @override
     def _signalled(self, number: int, _frame: object = None) -> None:
         super()._signalled(number)
         self._has_child_news = True
@@ -291,6 +292,7 @@ class Host(Wrapper):
 
     # ---- the admin channel -------------------------------------------------------------------
 
+    @override
     def _snapshot(self, now: int) -> NodeSnapshot:
         if self._early:
             raise AdminError("the program has not answered init yet")

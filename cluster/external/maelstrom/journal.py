@@ -7,7 +7,7 @@ import enum
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 
@@ -144,6 +144,7 @@ class Sent(msgspec.Struct, eq=False):
         is_append = self.purpose is Purpose.APPEND and self.ok is None and not self.is_cut
         return self.index + self.count if is_append and self.index is not None else None
 
+    @override
     def __str__(self) -> str:
         """Return its type and its fields. Of a long list, only its length remains."""
         shown = {x: y for x, y in self.fields.items() if x not in ("type", "msg_id", "in_reply_to")}

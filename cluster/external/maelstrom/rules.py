@@ -13,7 +13,7 @@ The supervisor and the simulator both use it. It demands only what every correct
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, Self
+from typing import Final, Self, override
 
 import msgspec
 
@@ -187,6 +187,7 @@ class Breach(msgspec.Struct, frozen=True):
         """How a program keeps the rule; empty if a breach has too many causes."""
         return " ".join(rule.hint for rule in Rule.behind(self.rule))
 
+    @override
     def __str__(self) -> str:
         return f"{self.text}\nhint: {self.advice}" if self.advice else self.text
 

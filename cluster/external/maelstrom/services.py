@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Mapping
 from enum import IntEnum
 from itertools import count, islice
-from typing import Any, Final
+from typing import Any, Final, override
 
 Body = dict[str, Any]
 
@@ -116,6 +116,7 @@ class _Sequential(_Linearizable):
         self._newest = 0
         self._seen: dict[str, int] = {}
 
+    @override
     def run(self, caller: str, key: str, request: Mapping[str, Any]) -> Body:
         oldest = max(self._seen.get(caller, 0), self._newest - len(self._undo))
         state = self._rng.randint(oldest, self._newest)
@@ -129,6 +130,7 @@ class _Sequential(_Linearizable):
         self._seen[caller] = state
         return reply
 
+    @override
     def _store(self, key: str, value: str) -> None:
         before = self._values.get(key)
         super()._store(key, value)
@@ -144,6 +146,7 @@ class _LastWriteWins(_Linearizable):
         self._stale: tuple[dict[str, str | None], ...] = ({}, {})
         """For each replica, its values of the keys that the other one wrote last."""
 
+    @override
     def run(self, caller: str, key: str, request: Mapping[str, Any]) -> Body:
         if self._rng.random() < _MERGE_CHANCE:
             self._stale = ({}, {})

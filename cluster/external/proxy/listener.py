@@ -23,7 +23,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.files.endpoints import HOST
 from cluster.common.files.nics import Way
@@ -84,6 +84,7 @@ class Receiver(asyncio.BufferedProtocol):
     def __init__(self) -> None:
         self.buffer = self._scratch.view
 
+    @override
     def get_buffer(self, sizehint: int) -> memoryview:
         """See `asyncio.BufferedProtocol`."""
         return self.buffer
@@ -410,6 +411,7 @@ class Connection(Receiver, asyncio.Transport):
 
     # --- called by the socket's transport ---------------------------------------------------
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._socket = transport
@@ -419,6 +421,7 @@ class Connection(Receiver, asyncio.Transport):
         else:
             reset(self)
 
+    @override
     def buffer_updated(self, nbytes: int) -> None:
         """See `asyncio.BufferedProtocol`."""
         piece = self.buffer[:nbytes].tobytes()
@@ -427,12 +430,14 @@ class Connection(Receiver, asyncio.Transport):
         elif not self._is_closing:
             self._protocol.data_received(piece)
 
+    @override
     def eof_received(self) -> bool:
         """See `asyncio.BufferedProtocol`."""
         self._has_ended = True
         self.inbound.put(b"")
         return True
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._listener.connections.discard(self)
@@ -440,11 +445,13 @@ class Connection(Receiver, asyncio.Transport):
         self.outbound.clear()
         self._protocol.connection_lost(exc)
 
+    @override
     def pause_writing(self) -> None:
         """See `asyncio.BufferedProtocol`."""
         self.outbound.is_stopped = True
         self._pace_protocol()
 
+    @override
     def resume_writing(self) -> None:
         """See `asyncio.BufferedProtocol`."""
         self.outbound.is_stopped = False
@@ -453,6 +460,7 @@ class Connection(Receiver, asyncio.Transport):
 
     # --- called by the API's protocol -------------------------------------------------------
 
+    @override
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """See `asyncio.Transport`."""
         if not data or self.is_closing():
@@ -462,58 +470,71 @@ class Connection(Receiver, asyncio.Transport):
         else:
             self._socket.write(data)
 
+    @override
     def can_write_eof(self) -> bool:
         """See `asyncio.Transport`."""
         return True
 
+    @override
     def write_eof(self) -> None:
         """See `asyncio.Transport`."""
         self.outbound.put(b"")
 
+    @override
     def close(self) -> None:
         """See `asyncio.Transport`."""
         if not self.is_closing():
             self._is_closing = True
             self.outbound.put(b"")
 
+    @override
     def abort(self) -> None:
         """See `asyncio.Transport`."""
         self._socket.abort()
 
+    @override
     def is_closing(self) -> bool:
         """See `asyncio.Transport`."""
         return self._is_closing or bool(self._socket.is_closing())
 
+    @override
     def pause_reading(self) -> None:
         """See `asyncio.Transport`."""
         self.inbound.is_stopped = True
         self._pace_client()
 
+    @override
     def resume_reading(self) -> None:
         """See `asyncio.Transport`."""
         self.inbound.is_stopped = False
         asyncio.get_running_loop().call_soon(self.inbound.deliver)
 
+    @override
     def is_reading(self) -> bool:
         """See `asyncio.Transport`."""
         return not self.inbound.is_stopped and not self.is_closing()
 
+    @override
     def get_write_buffer_size(self) -> int:
         """See `asyncio.Transport`."""
         return self.outbound.size + int(self._socket.get_write_buffer_size())
 
+    @override
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """See `asyncio.Transport`."""
         self._socket.set_write_buffer_limits(high, low)
 
+    @override
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """See `asyncio.Transport`."""
         return self._socket.get_extra_info(name, default)
 
+    @override
     def get_protocol(self) -> Any:
         """See `asyncio.Transport`."""
         return self._protocol
 
+    @override
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         """See `asyncio.Transport`."""
         self._protocol = protocol

@@ -8,7 +8,7 @@ import pickle
 import struct
 import zlib
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, override
 
 from cluster.external.tracer import records
 
@@ -18,6 +18,7 @@ _ALL_BITS: Final = 0xFFFF_FFFF
 
 
 class _Unpickler(pickle.Unpickler):
+    @override
     def find_class(self, module: str, name: str) -> type:
         """Ignore where the writer had its module `records`. That differs between releases and installations."""
         found = getattr(records, name, None)

@@ -13,7 +13,7 @@ other has lost the length after a rename over a file whose space was reserved wi
 model has the second.
 """
 
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from cluster.external.tracer import contents, first_model
 from cluster.external.tracer.entries import with_dependents
@@ -37,6 +37,7 @@ class Lost(NamedTuple):
     sectors: int = 0
     """Sectors that are lost of writes which survive in part."""
 
+    @override
     def __str__(self) -> str:
         """Return one readable line."""
         data = f"{_counted(self.size, 'byte')} in {_counted(self.writes, 'write')}"

@@ -1,7 +1,7 @@
 """The values that the tracer writes into its journal, and exchanges with its owner."""
 
 import os
-from typing import Final, Literal
+from typing import Final, Literal, override
 
 import msgspec
 
@@ -59,6 +59,7 @@ class Operation(msgspec.Struct):
         """Whether it stands for stores into a mapping."""
         return self.is_mapped and self.kind == "write"
 
+    @override
     def __str__(self) -> str:
         """Return a few words, such as "rename f.new to f"."""
         match self.kind:

@@ -1,7 +1,7 @@
 """Why a change counts as stored although no sync has covered it. A missing sync for such a change is not found."""
 
 from enum import Enum
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 
 class Untested(Enum):
@@ -26,5 +26,6 @@ class Gap(NamedTuple):
     why: Untested
     path: str
 
+    @override
     def __str__(self) -> str:
         return self.why.value.format(self.path)

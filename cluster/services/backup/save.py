@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, override
 
 from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.errors import LogError
@@ -121,6 +121,7 @@ class _Nodes(Closing):
         self._unlisted = unlisted(self._frame)
         self._controls: dict[int, Control] = {}
 
+    @override
     def close(self) -> None:
         """Disconnect."""
         for control in self._controls.values():

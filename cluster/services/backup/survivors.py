@@ -25,6 +25,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain, count
 from pathlib import Path
+from typing import override
 
 from cluster.common.closing import Closing
 from cluster.common.exits import OperationFailedError, UnfitEnvironmentError, UsageError
@@ -128,6 +129,7 @@ class LostCluster(Closing):
             self.nodes = tuple(self._look_at(node) for node in spec.node_ids)
             undo.pop_all()
 
+    @override
     def close(self) -> None:
         """Let the cluster start again."""
         self._lock.release()

@@ -6,7 +6,7 @@ import os
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.external.proxy.listener import caller_of
 
@@ -42,16 +42,19 @@ class Switch(asyncio.Protocol):
         self._transport: Any = None
         self._first = b""
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the client, which speaks first in both protocols."""
         self._transport = transport
         if not self._ready.done():
             self._ready.add_done_callback(self._on_ready)
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         """Stop waiting for the server."""
         self._ready.remove_done_callback(self._on_ready)
 
+    @override
     def data_received(self, data: bytes) -> None:
         """Decide as soon as the bytes and the server allow it."""
         self._first += data
@@ -82,16 +85,20 @@ class _Copier(asyncio.Protocol):
     def __init__(self, other: Any) -> None:
         self._other = other
 
+    @override
     def data_received(self, data: bytes) -> None:
         if not self._other.is_closing():
             self._other.write(data)
 
+    @override
     def pause_writing(self) -> None:
         self._other.pause_reading()
 
+    @override
     def resume_writing(self) -> None:
         self._other.resume_reading()
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._other.close()
 
@@ -106,17 +113,20 @@ class _Front(_Copier):
         self._early = b""
         self._connecting: asyncio.Task[None] | None = None
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
         self._transport.pause_reading()
         self._connecting = asyncio.create_task(self._connect())
 
+    @override
     def data_received(self, data: bytes) -> None:
         if self._other is None:
             self._early += data
         else:
             super().data_received(data)
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         if self._other is not None:
             self._other.close()

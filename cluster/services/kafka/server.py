@@ -16,7 +16,7 @@ from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from typing import Any, Final, Literal, cast
+from typing import Any, Final, Literal, cast, override
 
 from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
@@ -84,10 +84,12 @@ class _Reader(asyncio.StreamReader):
 
     unread = 0
 
+    @override
     def feed_data(self, data: Any) -> None:
         self.unread += len(data)
         super().feed_data(data)
 
+    @override
     async def readexactly(self, n: int) -> bytes:
         data = await super().readexactly(n)
         self.unread -= n

@@ -19,7 +19,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.exits import CommandError
 from cluster.common.files.endpoints import WHOLE_CLUSTER, Published
@@ -90,6 +90,7 @@ class _Exporter(ThreadingTCPServer):
         self.is_private = self.socket.getsockname()[0].startswith("127.")
         self._guard = Guard(cluster.run_dir, cluster.spec.open_to if self.is_private else EVERYBODY)
 
+    @override
     def verify_request(self, request: Any, client_address: object) -> bool:
         return self._guard.admits(request) and threading.active_count() < CONNECTIONS_MAX
 
@@ -106,6 +107,7 @@ class _Request(BaseHTTPRequestHandler):
     server: _Exporter
     timeout = IDLE_S
 
+    @override
     def handle(self) -> None:
         with contextlib.suppress(ConnectionError):  # the client has left
             super().handle()
@@ -124,6 +126,7 @@ class _Request(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(content)
 
+    @override
     def log_message(self, format: str, *args: object) -> None:
         """Keep the supervisor's log free of a line for each request."""
 

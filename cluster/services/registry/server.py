@@ -17,7 +17,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client.api import Client, timeout_for
 from cluster.common.files.endpoints import HOST
@@ -66,6 +66,7 @@ class _Server(ThreadingTCPServer):
         self.server_activate()
         return int(self.socket.getsockname()[1])
 
+    @override
     def verify_request(self, request: Any, client_address: object) -> bool:
         if not self._guard.admits(request):
             return False
@@ -82,6 +83,7 @@ class _Server(ThreadingTCPServer):
             self._waiting_since[request] = time.monotonic()
         return True
 
+    @override
     def shutdown_request(self, request: Any) -> None:
         with self._lock:
             self._waiting_since.pop(request, None)
@@ -107,6 +109,7 @@ class _Request(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
+    @override
     def handle(self) -> None:
         with contextlib.suppress(ConnectionError):  # the client has left
             super().handle()
@@ -159,6 +162,7 @@ class _Request(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(content)
 
+    @override
     def log_message(self, format: str, *args: object) -> None:
         """Keep the supervisor's log free of a line for each request."""
 

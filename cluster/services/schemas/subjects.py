@@ -17,7 +17,7 @@ import threading
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from typing import Any, Final, Literal, NamedTuple, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args, override
 
 import msgspec
 from msgspec.structs import replace
@@ -315,12 +315,15 @@ def _parsed(text: str, *, checks_names: bool = True) -> tuple[Any, dict[str, Any
         As in Java's library, a name that the enclosing namespace lacks refers to a type without one.
         """
 
+        @override
         def get_name(self, name_attr: str, space_attr: str | None = None) -> Any:
             return super().get_name(name_attr, space_attr) or self.names.get(name_attr)
 
+        @override
         def has_name(self, name_attr: str, space_attr: str | None = None) -> bool:
             return self.get_name(name_attr, space_attr) is not None
 
+        @override
         def add_name(self, name_attr: str, space_attr: str | None, new_schema: Any) -> Any:
             space = "" if isinstance(name_attr, _BareName) else space_attr
             return super().add_name(name_attr, space, new_schema)

@@ -13,7 +13,7 @@ import io
 import json
 from collections.abc import Iterable
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -121,6 +121,7 @@ class _Schema:
         class BoundedReader(DatumReader):
             items_left = 0
 
+            @override
             def read_data(self, *arguments: Any) -> Any:
                 self.items_left -= 1
                 if self.items_left < 0:

@@ -6,7 +6,7 @@ import shutil
 import tempfile
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 import datafusion
 import psutil
@@ -40,6 +40,7 @@ class Files(Closing):
         self._directory: tempfile.TemporaryDirectory[str] | None = None
         self._copies: dict[str, _Copy] = {}
 
+    @override
     def close(self) -> None:
         """Delete the copies."""
         if self._directory is not None:

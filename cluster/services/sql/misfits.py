@@ -10,7 +10,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast, override
 
 import datafusion
 import pyarrow as pa
@@ -58,6 +58,7 @@ class Misfit(NamedTuple):
     column: str | None
     reason: str
 
+    @override
     def __str__(self) -> str:
         if self.column is None:
             return self.reason

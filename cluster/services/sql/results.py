@@ -5,7 +5,7 @@ import contextlib
 import threading
 from collections.abc import Generator, Iterator
 from itertools import islice
-from typing import Final
+from typing import Final, override
 
 import datafusion
 import pyarrow as pa
@@ -33,6 +33,7 @@ class Result(datafusion.RecordBatchStream):
         self._ways = ways
         self.schema, self._parts = next(ways)
 
+    @override
     def __next__(self) -> datafusion.RecordBatch:
         try:
             with overflow.panics_as_errors():
@@ -45,6 +46,7 @@ class Result(datafusion.RecordBatchStream):
         self._ways.close()
         return part
 
+    @override
     async def __anext__(self) -> datafusion.RecordBatch:
         try:
             part = await anext(self._parts)

@@ -6,7 +6,7 @@ The SQL that sqlglot writes may mean something else to DataFusion. So we only ed
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import dropwhile, pairwise
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from sqlglot import Parser, Token, TokenType, exp
 from sqlglot.dialects.postgres import Postgres
@@ -98,6 +98,7 @@ class _Parser(Parser):
     _parse_offset = _starting(Parser._parse_offset)
     parse_set_operation = _starting(Parser.parse_set_operation)
 
+    @override
     def _parse_set_operations(self, this: exp.Expr | None) -> exp.Expr | None:
         """Drop the brackets that sqlglot adds around an INTERSECT, because the text has none."""
         node = whole = super()._parse_set_operations(this)
@@ -107,16 +108,19 @@ class _Parser(Parser):
             node = node.this
         return whole
 
+    @override
     def _values_to_select(self, values: exp.Values) -> exp.Select:
         (select := super()._values_to_select(values)).meta.update(values.meta)
         return select
 
+    @override
     def _parse_dcolon(self) -> exp.Expr | None:
         start = self._prev.start
         if (kind := super()._parse_dcolon()) is not None:
             kind.meta["colons"] = start
         return kind
 
+    @override
     def _retreat(self, index: int) -> None:
         self.rereads += self._index - index
         if self.rereads > _REREADS_MAX * len(self._tokens):

@@ -7,7 +7,7 @@ NAME.state. So after any crash, each result is there exactly once.
 import contextlib
 import math
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 import pyarrow as pa
@@ -264,6 +264,7 @@ class Runner(Closing):
         self._operator = Operator(view, self._state)
         self._front = self._state.front
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self._producer.close()

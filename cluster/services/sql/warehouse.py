@@ -15,7 +15,7 @@ from datetime import datetime
 from functools import partial
 from itertools import accumulate
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 import datafusion
 import pyarrow as pa
@@ -178,6 +178,7 @@ class Warehouse(Closing):
         self.warnings: list[str] = []
         """What the last query or frame skipped or could not read, one line for each problem."""
 
+    @override
     def close(self) -> None:
         """Close the connections. Frames of Polars cannot be collected after this."""
         self._frames.close()

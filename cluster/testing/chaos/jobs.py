@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
-from typing import Final, cast
+from typing import Final, cast, override
 
 import psutil
 
@@ -111,6 +111,7 @@ class Jobs[Tag, Result](Closing):
 
         self._ended.append((tag, outcome))
 
+    @override
     def close(self) -> None:
         """End the runs, and wait until their clusters have stopped."""
         try:

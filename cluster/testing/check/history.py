@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import groupby, pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.common.text.plain import Tally, printable
 
@@ -115,6 +115,7 @@ class Operation:
     error: str | None = None
     line: int = 0
 
+    @override
     def __str__(self) -> str:
         """Return the operation as a person reads it."""
         key = "" if self.key is None else f" {shown(self.key)}"

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable
 from multiprocessing import Pipe
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.common.closing import Closing
 from cluster.common.exits import UnfitEnvironmentError
@@ -127,6 +127,7 @@ class Scratch(Closing):
             raise UnfitEnvironmentError("the process that runs the checks was killed") from None
         return Ran(ending, last_lines_of(self.base / "output"))
 
+    @override
     def close(self) -> None:
         """End all processes, and remove the files."""
         self._channel.close()

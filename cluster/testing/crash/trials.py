@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import override
 
 from cluster.common.closing import Closing
 from cluster.external.tracer import outside, tree
@@ -97,6 +98,7 @@ class Trials(Closing):
         """The files that the runs so far have written outside the directory, and left there."""
         return outside.written(self.side)
 
+    @override
     def close(self) -> None:
         """End the program, and put the setup's files back."""
         self._disk.close()

@@ -10,7 +10,7 @@ each part that differs between the runs. Many patterns that differ only in a num
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.client.store import with_prefix
 from cluster.common.files.requests import WITH_RECORDS, Access, Request
@@ -38,6 +38,7 @@ class Kind(NamedTuple):
     has_records: bool = False
     """Of a Fetch."""
 
+    @override
     def __str__(self) -> str:
         """Return it as in "Put orders/"."""
         return f"{self.method} {self.pattern}".strip()

@@ -9,7 +9,7 @@ from collections import defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.emulator.knobs.nodes import with_policy, with_texts
 from cluster.emulator.recording.schema import RunHeader
@@ -95,11 +95,13 @@ class RecordedWorld(NotingWorld):
         if (notice := self._filter.take(record)) is not None:
             self.happened(notice.kind, notice.text, notice.node, notice.effect)
 
+    @override
     def note_lasting(self, text: str) -> None:
         """See `LiveWorld`."""
         super().note_lasting(text)
         self.happened("fault", text, fault="liveness")
 
+    @override
     def fault_began(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """See `World`."""
         super().fault_began(fault, victims)
@@ -113,6 +115,7 @@ class RecordedWorld(NotingWorld):
         effect = f"for {fault.duration_ns / 1e6:.0f} ms"
         self.happened("fault", text, node, effect, fault=f"fault {fault.number}")
 
+    @override
     def started(self, node: SimNode) -> None:
         """See `NodeWorld`."""
         super().started(node)
@@ -122,21 +125,25 @@ class RecordedWorld(NotingWorld):
         if node.incarnation > 1:
             self.happened("started", f"n{node.node} started", node.node)
 
+    @override
     def stopped(self, node: SimNode) -> None:
         """See `NodeWorld`."""
         super().stopped(node)
         self._tale.lives[node.node].since_ms = self._now_ms()
 
+    @override
     def died(self, node: SimNode, reason: str) -> None:
         """See `NodeWorld`."""
         super().died(node, reason)
         self.happened("crashed", f"n{node.node} ended by itself: {reason}", node.node)
 
+    @override
     def refused(self, node: SimNode, error: Exception) -> None:
         """See `NodeWorld`."""
         super().refused(node, error)
         self.happened("crashed", f"n{node.node} refuses to start: {error}", node.node)
 
+    @override
     def turned(self, node: SimNode, messages: Sequence[Message], requests: int) -> None:
         """See `NodeWorld`."""
         super().turned(node, messages, requests)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import msgspec
 
@@ -186,11 +186,13 @@ class _RuledNetwork(Network):
         self._waiting: dict[int, _Waiting] = {}
         self._numbers = count()
 
+    @override
     def is_slow(self, source: int, target: int) -> bool:
         own = self.rules.get(source)
         rules = own.links.get(target, ()) if own else ()
         return any(rule.effect in ("delay", "jitter") and not rule.messages for rule in rules)
 
+    @override
     def send(self, source: int, target: int, frame: object, bulk: bool = False) -> None:
         if self.latency_ns and source > 0 and target > 0:
             self._heap.after(self.latency_ns, self._send_by_rules, source, target, frame, bulk)
@@ -257,16 +259,19 @@ class _ScenarioWorld(NotingWorld):
             head = notice.kind, notice.node, notice.text, notice.effect
             events.append(Event(len(events) + 1, record.unix_ms, "system", *head))
 
+    @override
     def completed(self, op: Op) -> None:
         super().completed(op)
         if op.status == "ok" and op.kind != "get":
             self._newest_write = max(self._newest_write, op.invoked)
 
+    @override
     def retire(self, node: NodeId) -> None:
         super().retire(node)
         for client in self.clients:
             client.learn((*self.operator.wish, *self.operator.learners))
 
+    @override
     def _run_faults(self) -> None:
         heap, system, evidence = self.heap, self.system, self._evidence
         player = Player(
@@ -319,9 +324,11 @@ class _SimulatedSystem(SteppedSystem):
         self._timers = world.plan.timers
         self._tempo: Tempo | None = None
 
+    @override
     def now_ns(self) -> int:
         return self._world.heap.now
 
+    @override
     def frame(self) -> ClusterFrame:
         now, groups = self.now_ns(), self._world.plan.groups
         nodes = tuple(
@@ -338,6 +345,7 @@ class _SimulatedSystem(SteppedSystem):
         knobs = replace(self._knobs, nodes=len(self._world.operator.wish))
         return with_texts(knobs, texts_of(self._world.machines))
 
+    @override
     def tune(self, *, unsafe: bool = False, restart: bool = False, **changes: Any) -> None:
         if why := _refusal(changes):
             raise UsageError(why)
@@ -392,6 +400,7 @@ class _SimulatedSystem(SteppedSystem):
             ):
                 node.change_timers(self._timers, rules, self._tempo)
 
+    @override
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
         procedures = {
@@ -521,6 +530,7 @@ class _SimulatedSystem(SteppedSystem):
                 return
         raise OperationFailedError(f"n{node} did not take over")
 
+    @override
     def add_nodes(
         self, count: int = 1, *, learner: bool = False, region: str = ""
     ) -> tuple[int, ...]:

@@ -4,7 +4,7 @@ The words of faults, knobs and files are read elsewhere, with `cluster.common.te
 """
 
 import os
-from typing import Any, Final
+from typing import Any, Final, override
 
 import click
 
@@ -19,11 +19,13 @@ _METAVARS: Final = ("WHERE", "LIST")
 
 
 class _Words(click.types.StringParamType):
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(value, param, ctx).lower()
 
 
 class _Server(click.Path):
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         is_word = isinstance(value, str) and not os.path.exists(value)
         return super().convert(as_choice(value, APIS) if is_word else value, param, ctx)

@@ -7,7 +7,7 @@ import importlib
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import click
 from click.shell_completion import CompletionItem
@@ -47,6 +47,7 @@ def path_of(ctx: click.Context) -> str:
 class _Documented(click.Command):
     """A command whose help says how to open the pages of the manual that it names."""
 
+    @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write those commands after the example."""
         super().format_epilog(ctx, formatter)
@@ -82,10 +83,12 @@ class LazyGroup(_Documented, click.Group):
             return False
         return word.startswith("-") or os.sep in word or word in dict(known_clusters())
 
+    @override
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the verbs in the order of the table."""
         return [*self.verbs, *(name for name in self.commands if name not in self.verbs)]
 
+    @override
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a verb."""
         found = self.verbs.get(cmd_name)
@@ -102,6 +105,7 @@ class LazyGroup(_Documented, click.Group):
         assert isinstance(command, click.Command)
         return command
 
+    @override
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the verbs without importing one."""
         sections: dict[str, list[tuple[str, str]]] = {}
@@ -115,6 +119,7 @@ class LazyGroup(_Documented, click.Group):
             with formatter.section(title):
                 formatter.write_dl(rows)
 
+    @override
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Offer the verbs without importing one."""
         if not self.verbs or incomplete.startswith("-"):
@@ -125,6 +130,7 @@ class LazyGroup(_Documented, click.Group):
             CompletionItem(n, help=text) for n, text in helps.items() if n.startswith(incomplete)
         ]
 
+    @override
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -185,6 +191,7 @@ class Verb(_Documented):
             allow_units(parameter)
             ignore_case(parameter)
 
+    @override
     def make_context(
         self,
         info_name: str | None,
@@ -208,6 +215,7 @@ class Verb(_Documented):
 
         return any(option.name in SETTINGS_BY_NAME for option in self.params)
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the words in any spelling, and give hints for misplaced values."""
         from dashboard.cli.common.spellings import respelled
@@ -228,6 +236,7 @@ class Verb(_Documented):
             ctx.fail(extra_arguments(self, extra))
         return extra
 
+    @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the options in groups, if there are many."""
         from dashboard.cli.common.option_groups import grouped
@@ -236,6 +245,7 @@ class Verb(_Documented):
             with formatter.section(title):
                 formatter.write_dl([row for x in options if (row := x.get_help_record(ctx))])
 
+    @override
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
         """Also show the argument that stands for an option."""
         from dashboard.cli.common.spellings import CLUSTER, extra_argument
@@ -244,6 +254,7 @@ class Verb(_Documented):
         extra = [] if flag is None else ["[CLUSTER]" if flag in CLUSTER else "[SELECTOR]"]
         return [*super().collect_usage_pieces(ctx), *extra]
 
+    @override
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
         from node.system.machine import raise_descriptor_limit

@@ -5,7 +5,7 @@ A verb declares `int`, `float` or a range of click's. The metavar or the name sa
 
 import contextlib
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, override
 
 import click
 
@@ -24,6 +24,7 @@ def unit_of(parameter: click.Parameter) -> Unit:
 class _WithUnits(click.ParamType):  # type: ignore[type-arg]  # click 8.1 has no type parameter
     """Reads the unit. The next base class checks the number."""
 
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str) and param is not None:
             value = _number(

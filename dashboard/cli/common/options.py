@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 import click
 
@@ -53,6 +53,7 @@ class Setting:
 class _SettingOption(click.Option):
     """An option whose errors name where the value came from: a variable, or the settings file."""
 
+    @override
     def get_error_hint(self, ctx: click.Context | None) -> str:
         """Name what a person has to correct."""
         source = ctx.get_parameter_source(self.name or "") if ctx is not None else None

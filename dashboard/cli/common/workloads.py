@@ -1,6 +1,6 @@
 """The value of an option that names a workload or a model: one that comes with raftdeck, or a Python file."""
 
-from typing import Any
+from typing import Any, override
 
 import click
 from click.shell_completion import CompletionItem
@@ -11,6 +11,7 @@ from cluster.testing.chaos.workloads.catalog import is_file, located
 class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in newer releases of click
     """One of the choices, or the path of a `.py` file, which is made absolute."""
 
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Return the choice or the path."""
         if is_file(value):
@@ -22,6 +23,7 @@ class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in new
                 f"{error.message} Your own workload is a file that ends with .py.", param, ctx
             )
 
+    @override
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:

@@ -6,7 +6,7 @@ import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, override
 
 import click
 from click.core import ParameterSource
@@ -171,6 +171,7 @@ class WatchedFilesystem(OsFilesystem):
         """Replace the details in the line."""
         progress.step(f"{self._what}: {text}")
 
+    @override
     def open_read(self, path: str) -> ReadFile:
         """See `ReadFilesystem.open_read`."""
         return _WatchedFile(super().open_read(path), self.advance)

@@ -10,6 +10,7 @@ import math
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import override
 
 from cluster.client.api import TIMEOUT_S, Client
 from cluster.client.connections import Endpoints
@@ -76,6 +77,7 @@ class Percolator(Closing):
             )
             self._open = stack.pop_all()
 
+    @override
     def close(self) -> None:
         """Close the connections."""
         self._open.close()

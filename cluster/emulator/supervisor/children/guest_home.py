@@ -7,6 +7,7 @@ import signal
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import override
 
 import psutil
 
@@ -30,6 +31,7 @@ class GuestHome(LocalBackend):
         super().__init__(config, module, paths, starter)
         self._starts = 0
 
+    @override
     def spawn(self) -> None:
         """See `ProcessBackend`."""
         self._starts += 1
@@ -43,6 +45,7 @@ class GuestHome(LocalBackend):
         self._used: tuple[float | None, int | None] = None, None
         self._used_at = 0.0
 
+    @override
     def signal(self, number: signal.Signals) -> None:
         """See `ProcessBackend`. The host itself passes SIGTERM on."""
         if self.pid is None:
@@ -54,12 +57,14 @@ class GuestHome(LocalBackend):
         if number != signal.SIGTERM:
             self._family.signal(number)
 
+    @override
     def reap(self) -> int | None:
         """See `ProcessBackend`. It also kills the groups that were too young for the host to know."""
         if (code := super().reap()) is not None:
             self._family.signal(signal.SIGKILL)
         return code
 
+    @override
     def limit(self, kind: int, soft: int | None) -> None:
         """See `ProcessBackend`. A small program is far below any fixed limit of descriptors, so it gets its own."""
         if self.pid is not None:
@@ -71,6 +76,7 @@ class GuestHome(LocalBackend):
                         wanted = first_free_descriptor(pid)
                     set_soft_limit(pid, kind, wanted)
 
+    @override
     def usage(self) -> Usage | None:
         """See `ProcessBackend`. CPU time and memory are those of the program with its children."""
         if (own := super().usage()) is None:
@@ -96,5 +102,6 @@ class GuestHome(LocalBackend):
             if group != self.pid:
                 yield pid
 
+    @override
     def _remove_sockets(self) -> None:
         """Keep them: they tell the other hosts that this one has started once. A host replaces its own."""

@@ -16,7 +16,7 @@ import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, override
 
 from cluster.common.arguments import check_seconds
 from cluster.emulator.kind.names import DEFAULT_KIND, load_code, load_kind, shipped_kinds
@@ -50,6 +50,7 @@ class Exited:
         """Return the exit code, or the signal's number below zero."""
         return -self.signal if self.signal is not None else self.code or 0
 
+    @override
     def __str__(self) -> str:
         if self.signal is not None:
             return f"signal {signal.Signals(self.signal).name}"

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from msgspec.structs import replace
 
@@ -37,6 +37,7 @@ class CommandPlayer(Player):
         )
         return [x for x in rest if not x.fault or x.fault.verb.word not in _REPAIRS]
 
+    @override
     def _planned_steps(self) -> list[Step]:
         scenario, seed = self.evidence.scenario, self.evidence.seed
         kinds, steps = scenario.nemesis.faults, replace(scenario, nemesis=Nemesis()).steps_of(seed)
@@ -47,6 +48,7 @@ class CommandPlayer(Player):
             steps.append(scenario.nemesis.step(shape, at, fault))
         return sorted(steps, key=lambda step: step.at)
 
+    @override
     def _target(self, seed: int) -> int | None:
         """Prefer the leader of a partition, because Kafka's clients hardly notice the loss of a controller."""
         frame = self.system.frame()
@@ -57,6 +59,7 @@ class CommandPlayer(Player):
                 return select(f"leader:{Stream(seed, 'target').pick(names)}", frame).nodes[0]
         return frame.leader()
 
+    @override
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
         """The pause of a nemesis counts from the recovery, because a JVM may need all of it to restart."""
         scenario = self.evidence.scenario
@@ -75,10 +78,12 @@ class CommandPlayer(Player):
         running = sum(part.process.state.alive for part in frame.nodes)
         return len(frame.healthy()) < running or bool(frame.late_brokers())
 
+    @override
     def _do(self, step: Step, number: int, played: PlayedStep) -> None:
         Player._do(self, step, number, played)
         self._played = number
 
+    @override
     def _expect(self, what: Expectation) -> Generator[None, None, str]:
         if what in OF_WRITES:
             yield from self._until(lambda: False, self.failover_s)

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from multiprocessing import Pipe
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import psutil
 
@@ -82,6 +82,7 @@ class CommandProcess(Closing):
                 self.ending = Ending(cluster_time.unix_s(), problem="lost its parent process")
         return self.ending
 
+    @override
     def close(self) -> None:
         """End the keeper."""
         self._send(RELEASE)

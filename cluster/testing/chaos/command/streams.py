@@ -9,7 +9,7 @@ import os
 import termios
 import threading
 import time
-from typing import Final
+from typing import Final, override
 
 from cluster.common.closing import Closing
 from cluster.testing.chaos.command.transcript import Transcript
@@ -45,6 +45,7 @@ class Streams(Closing):
                         break
                 time.sleep(_TICK_S / 20)
 
+    @override
     def close(self) -> None:
         """Pass on the rest. Call it when the command's processes have ended."""
         self._is_closing = True

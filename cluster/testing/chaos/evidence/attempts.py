@@ -6,7 +6,7 @@ A run asks this while it goes on, and its judge asks it again of the file.
 import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from typing import Final, TextIO
+from typing import Final, TextIO, override
 
 from cluster.external.maelstrom.services import ErrorCode
 from cluster.testing.chaos.workloads.last_reads import is_change
@@ -69,6 +69,7 @@ class AttemptRecorder(HistoryRecorder):
         self._source, self._line_s = clock, 0.0
         self._running: dict[int, Attempt] = {}
 
+    @override
     def invoke(
         self, f: str, key: Hashable, value: Hashable = None, *, name: str | None = None
     ) -> int:
@@ -78,16 +79,19 @@ class AttemptRecorder(HistoryRecorder):
         self.attempts.append(self._running[process])
         return process
 
+    @override
     def ok(self, process: int, value: Hashable, position: int | None = None) -> None:
         """See `HistoryRecorder`."""
         super().ok(process, value, position)
         self._finish(process).is_ok = True
 
+    @override
     def fail(self, process: int, error: str) -> None:
         """See `HistoryRecorder`."""
         super().fail(process, error)
         self._finish(process).refusal = error
 
+    @override
     def info(self, process: int, error: str) -> None:
         """See `HistoryRecorder`."""
         super().info(process, error)

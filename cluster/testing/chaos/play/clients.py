@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TextIO
+from typing import Any, Final, TextIO, override
 
 from cluster.common.closing import Closing
 from cluster.common.exits import UsageError
@@ -219,6 +219,7 @@ class Clients(Closing):
                     Finding(LAST_READS, Verdict.UNKNOWN, reason, advice=advice)
                 )
 
+    @override
     def close(self) -> None:
         """End the threads."""
         self.scheduler.stop()

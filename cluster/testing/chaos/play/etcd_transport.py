@@ -1,7 +1,7 @@
 """Carries the requests of `workloads.requests` to etcd's gateway of any product."""
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client import api
 from cluster.client.etcd import KEPT_S, TIMEOUT_S, Connections, Gateway
@@ -55,6 +55,7 @@ class GatewayTransport(Transport):
         self._places = {NUMBERED(place + 1): place for place in range(len(ports))}
         self._roaming = roaming
 
+    @override
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         if client.node:
@@ -63,10 +64,12 @@ class GatewayTransport(Transport):
             return call_store(self._any.only(client.number + int(clock.monotonic())), request)
         return call_store(self._any, request)
 
+    @override
     def begin_final(self) -> None:
         """See `Transport`."""
         self._any.timeout_s = max(self._any.timeout_s, FINAL_TIMEOUT_S)
 
+    @override
     def close(self) -> None:
         """Disconnect."""
         self._any.connections.close()

@@ -4,7 +4,7 @@ import contextlib
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Any, Final, override
 
 from kafka import (
     ConsumerRebalanceListener,
@@ -80,6 +80,7 @@ class KafkaTransport(Transport):
             self._endpoints = cluster.endpoints()
             self._admin = self._open.enter_context(Admin(self._endpoints, 60))
 
+    @override
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         match request:
@@ -93,6 +94,7 @@ class KafkaTransport(Transport):
                 return self._read_all()
         raise TypeError(f"Kafka does not support the request {request!r}")
 
+    @override
     def close(self) -> None:
         """Disconnect."""
         with self._open:

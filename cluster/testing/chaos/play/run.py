@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import psutil
 
@@ -246,6 +246,7 @@ class Run(Closing):
         # A run that was cut short must not pass if later evidence has excused its failure.
         self._is_finished = not self._is_cut_short or self._inspector.ends_steps()
 
+    @override
     def close(self) -> None:
         """End the threads, and write the evidence. The cluster keeps running."""
         self._open.close()

@@ -18,7 +18,7 @@ import textwrap
 import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Final, Self
+from typing import Final, Self, override
 
 import msgspec
 from msgspec.structs import replace
@@ -288,9 +288,11 @@ class Stage(Player):
             case _:
                 raise refusal
 
+    @override
     def _show_command(self, line: str) -> None:
         self.tell(f"$ raftdeck {line}")
 
+    @override
     def _show_lines(self, lines: list[str]) -> None:
         self.show("\n".join(lines))
 
@@ -303,6 +305,7 @@ class Stage(Player):
         peers = {x: self._named(str(fault.options[x])) for x in SELECTING if x in fault.options}
         return str(fault.at(self._named(fault.selector)).with_options(**peers))
 
+    @override
     def _do(self, step: Step, number: int, played: PlayedStep) -> None:
         if self._shown_step != number:  # a retry does not print the command again
             self._show_command(self._typed(step))
@@ -311,27 +314,33 @@ class Stage(Player):
         if isinstance(step.do, Joining):
             self.tell(f"added {self._names[step.name]}")
 
+    @override
     def _expect(self, what: Expectation) -> Generator[None, None, str]:
         if isinstance(what, Conditions):
             self._show_command(str(Query("status", what)))
         return super()._expect(what)
 
+    @override
     def _announce(self, text: str) -> None:
         """Print nothing, because `_do` has shown the command."""
 
+    @override
     def _default_duration(self, verb: Action, step: Step) -> Options:
         return {} if self._fault_s is None else {"for_ms": self._fault_s * 1000}
 
+    @override
     def _give_up(self, step: Step, error: CommandError) -> Problem | None:
         if not step.optional:
             raise error
         self.tell(f"left out: {error}")
         return None
 
+    @override
     def _report(self, fault: Fault, result: ActionResult) -> None:
         self.result = result
         self.tell(outcome(result, self.evidence.names))
 
+    @override
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
         yield
         try:

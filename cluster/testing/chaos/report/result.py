@@ -3,7 +3,7 @@
 import shlex
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.files.repro import REPRO
 from cluster.common.text.plain import printable
@@ -123,6 +123,7 @@ class RunResult:
         """The scenario's hint, unless it is useless: after a pass, a named rule, or the crash of a stage's node."""
         return scenario_hint(self)
 
+    @override
     def __str__(self) -> str:
         """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
         return as_text(self)

@@ -6,7 +6,7 @@ A command is parsed once, where its text enters raftdeck, and `str` prints it fo
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, Self
+from typing import Final, Self, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.command_line import Command, Syntax, split_command
@@ -34,6 +34,7 @@ class Fault(Command):
     options: Options = field(default_factory=dict, hash=False)
 
     @property
+    @override
     def words(self) -> list[str]:
         """See `Command`."""
         return self.verb.words(self.selector, self.options)
@@ -91,6 +92,7 @@ class Query(Command):
     timeout_s: float | None = None
 
     @property
+    @override
     def words(self) -> list[str]:
         """See `Command`."""
         words = self.name.split()

@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final, Literal
+from typing import Final, Literal, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import did_you_mean
@@ -50,6 +50,7 @@ class LeaderNot(Expectation):
 
     selector: str
 
+    @override
     def __str__(self) -> str:
         return f"leader not {self.selector}"
 
@@ -61,6 +62,7 @@ class VotersChanged(Expectation):
     change: Literal["added", "removed"]
     selector: str
 
+    @override
     def __str__(self) -> str:
         return f"{self.change} {self.selector}"
 
@@ -114,6 +116,7 @@ class Send:
         """All that it has."""
         return [self.to, self.member] if self.member else [self.to]
 
+    @override
     def __str__(self) -> str:
         if self.kind is Sent.STOP:
             return str(self.kind)

@@ -2,7 +2,7 @@
 
 import re
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
@@ -42,6 +42,7 @@ class Moment(NamedTuple):
     pattern: str = ""
     """The regular expression that follows `logs`."""
 
+    @override
     def __str__(self) -> str:
         """Return it as the value of `when`."""
         delay = f"{decimal_text(round(1000 * self.delay_s, 6))}ms after " if self.delay_s else ""

@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 FOLDERS: Final = ("built_in", "guest")
 CLIENT_API: Final = "client"
@@ -41,6 +41,7 @@ class Catalog[Entry](Mapping[str, Entry]):
             for path in sorted(Path(__file__).with_name(folder).glob("[a-z]*.py"))
         }
 
+    @override
     def __getitem__(self, name: str) -> Entry:
         if self._has_files and is_file(name):
             own: Entry = import_module(f"{__package__}.own.sending").workload_of(name)
@@ -55,11 +56,14 @@ class Catalog[Entry](Mapping[str, Entry]):
         workload: Entry = found[0]
         return workload
 
+    @override
     def __contains__(self, name: object) -> bool:
         return name in self._modules or (self._has_files and is_file(name))
 
+    @override
     def __iter__(self) -> Iterator[str]:
         return iter(self._modules)
 
+    @override
     def __len__(self) -> int:
         return len(self._modules)

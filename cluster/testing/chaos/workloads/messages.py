@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.common.text.plain import printable
 from cluster.external.maelstrom.services import DEFINITE, Body, ErrorCode, error_body
@@ -156,6 +156,7 @@ class MessageWorkload(Workload):
         self._numbers = count()
 
     @property
+    @override
     def data_type(self) -> str:
         """See `Workload`. Several workloads share one model."""
         return self.options.workload
@@ -179,11 +180,13 @@ class MessageWorkload(Workload):
         """Perform one operation that no lack of a quorum should block, and record it."""
         yield from ()
 
+    @override
     def repeats_final(self, client: Client) -> bool:
         """See `Workload`. It is useless if the run cannot pass, or if the nodes had time to converge."""
         had_time = self.has_final_phase and not self.delivery.may_lag
         return bool(self.writes) and not (self.has_crashed or had_time)
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`. A program may be slow, so a missing answer is no failure."""
         if missing := self.unconfirmed():
@@ -201,6 +204,7 @@ class MessageWorkload(Workload):
         elif not self.has_final_phase:
             yield Finding(LAST_READS, Verdict.PASS, "the healed nodes answered the last reads")
 
+    @override
     def _nodes_of_clients(self, concurrency: int) -> list[str]:
         nodes = self.options.nodes
         return [nodes[n % len(nodes)] for n in range(max(concurrency, len(nodes)))]
@@ -257,6 +261,7 @@ class ClientWorkload(MessageWorkload):
     clients_min: ClassVar[int] = 2
     """The default concurrency is at least this."""
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`. The model's judge demands the final requests."""
         yield from ()

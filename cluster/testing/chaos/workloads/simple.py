@@ -2,7 +2,7 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Hashable, Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 from cluster.testing.chaos.workloads.base import Client, Exchange
 from cluster.testing.chaos.workloads.messages import FINAL_TRIES, MessageWorkload, Request
@@ -27,14 +27,17 @@ class Answering(MessageWorkload):
     def _request(self, client: Client) -> Request:
         """Return the next request."""
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         yield from self._ask(client, self._request(client))
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """See `MessageWorkload.look`. There is only one kind of request."""
         return self.operate(reader)
 
+    @override
     def final(self, client: Client) -> Exchange:
         """See `Workload.final`."""
         for _ in range(0 if client.node in self._answered else self._final_requests):
@@ -66,6 +69,7 @@ class Converging(MessageWorkload):
     def _argument(self, client: Client) -> int:
         """Return the argument of the next change."""
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if client.rng.getrandbits(1):
@@ -78,10 +82,12 @@ class Converging(MessageWorkload):
                 (self._uncertain if outcome.error else self._acknowledged).append(value)
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return self._change[0], "read"
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """See `MessageWorkload.look`."""
         yield from self._ask(reader, self._read_request(None))
@@ -108,6 +114,7 @@ class Converging(MessageWorkload):
         failed = [one for one in self.clients if self.probes.get(one.name, ()) is None]
         return failed if len(failed) < len(self.clients) else []
 
+    @override
     def final(self, client: Client) -> Exchange:
         """See `Workload.final`."""
         for _ in range(0 if client in self.unserved else FINAL_TRIES):

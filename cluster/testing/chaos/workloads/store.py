@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from itertools import accumulate, count
 from random import Random
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.client.types import ClientError, Range, RangeResult, prefix_end
 from cluster.testing.chaos.workloads.base import Client, Exchange, Pace, Pause, Routine, Workload
@@ -72,11 +72,13 @@ class StoreWorkload(Workload):
         return self._skewed(rng)
 
     @property
+    @override
     def writes_min(self) -> int:
         """See `Workload`."""
         return CHANGES_MIN
 
     @property
+    @override
     def last_writers(self) -> list[Client]:
         """See `Workload`. The others only read."""
         return [client for client in self.clients if not client.node]
@@ -91,12 +93,14 @@ class StoreWorkload(Workload):
             return False
         return True
 
+    @override
     def set_up(self, client: Client) -> Exchange:
         """See `Workload`. The bank's judge takes its total from the first read."""
         if not client.number:
             yield from self._open()
             yield from self.read(0)
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload`."""
         if client.rng.random() < CHANGE_SHARE:
@@ -104,6 +108,7 @@ class StoreWorkload(Workload):
         else:
             yield from self.read(self.pick(client.rng))
 
+    @override
     def stand_by(self, client: Client) -> Exchange:
         """Read from one node, or from several if the cluster has grown."""
         yield Pause(PROBE_S)
@@ -113,6 +118,7 @@ class StoreWorkload(Workload):
             name = f"{client.name}@{node}" if self.asks_each_node else None
             yield from self.read(self.pick(client.rng), name)
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Let the first client make a last change and read everything, until a request fails."""
         while not client.number and self.unconfirmed():
@@ -128,16 +134,19 @@ class StoreWorkload(Workload):
                 return
             self._confirmed.clear()
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload`."""
         if unread := self._unread():
             return f"{len(unread)} objects were not read"
         return "" if self._has_last_change else "the last change is missing"
 
+    @override
     def repeats_final(self, client: Client) -> bool:
         """See `Workload`."""
         return not client.number
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`."""
         if self._unread():
@@ -151,6 +160,7 @@ class StoreWorkload(Workload):
                 "the healed cluster accepted a write, and all data was read",
             )
 
+    @override
     def _nodes_of_clients(self, concurrency: int) -> list[str]:
         return [""] * concurrency + list(self.options.nodes)
 

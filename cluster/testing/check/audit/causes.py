@@ -13,7 +13,7 @@ node that gave the wrong answer:
 
 import textwrap
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.external.maelstrom.journal import Sent
 from cluster.external.maelstrom.services import DEFINITE
@@ -42,6 +42,7 @@ class _TwoAnswers(NamedTuple):
         code = self.first.fields.get("code")
         return type(code) is int and code in DEFINITE and self.second.kind != "error"
 
+    @override
     def __str__(self) -> str:
         head = f"{self.request.origin}'s {self.request} got two different answers, and a client takes only the first:"
         both = self.first, self.second

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.external.maelstrom.journal import Sent
 from cluster.external.maelstrom.rules import Rule
@@ -28,6 +28,7 @@ class Offence(NamedTuple):
         """Whether the step has answered a client."""
         return is_client(self.message.dest)
 
+    @override
     def __str__(self) -> str:
         """Return the sentences that follow the node's name, without the last full stop."""
         text = f"{'breaks' if self.is_proven else 'may break'} a rule: it {self.text}"

@@ -6,7 +6,7 @@ kept here is therefore a lower bound: the node has at least this term and these 
 
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.external.maelstrom.journal import NO_ENTRY, Purpose, Sent
 from cluster.external.maelstrom.rules import Rule
@@ -24,6 +24,7 @@ class Tip(NamedTuple):
     term: int
     number: int
 
+    @override
     def __str__(self) -> str:
         return f"entry {self.number} of term {self.term}"
 

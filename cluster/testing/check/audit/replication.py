@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.external.maelstrom.inference.dialect import Dialect
 from cluster.external.maelstrom.inference.messages import positions_in, terms_of
@@ -47,6 +47,7 @@ class Exposure(NamedTuple):
     at_ns: int
     entry: Tip
 
+    @override
     def __str__(self) -> str:
         return (
             f"At {clock(self.at_ns)}, {self.message.dest} got {self.message.origin}'s {self.message}. That commit index"

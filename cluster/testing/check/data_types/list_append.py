@@ -40,7 +40,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice, pairwise, zip_longest
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.text.plain import printable
 from cluster.testing.check.anomalies import changed_steps, described, with_culprits
@@ -85,6 +85,7 @@ class Transaction:
     appended: dict[Hashable, list[Hashable]] = field(default_factory=dict)
     """Per list, the values that it appended, in order."""
 
+    @override
     def __str__(self) -> str:
         """Return the transaction as a person reads it."""
         return described(self.operation)

@@ -16,7 +16,7 @@ anomalies are explained in `list_append`.
 
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.testing.check.anomalies import changed_steps, failure, require_functions
 from cluster.testing.check.budget import Budget
@@ -61,6 +61,7 @@ class _Transaction:
     number: int = INITIAL
     """Its place among the transactions that happened."""
 
+    @override
     def __str__(self) -> str:
         return f"T{self.op.number} (line {self.op.line})" if self.op.line else f"T{self.op.number}"
 

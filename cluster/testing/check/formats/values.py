@@ -3,7 +3,7 @@
 from collections.abc import Hashable
 from contextlib import suppress
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, override
 
 DEPTH_MAX: Final = 200
 """Levels of collections in a value."""
@@ -14,6 +14,7 @@ class Keyword(str):
 
     __slots__ = ()
 
+    @override
     def __repr__(self) -> str:
         """Return the keyword as EDN writes it."""
         return f":{self}"
@@ -24,6 +25,7 @@ class Table(dict[Hashable, Hashable]):
 
     __slots__ = ()
 
+    @override
     def __hash__(self) -> int:  # type: ignore[override]  # a dict has no hash; this one is never changed
         return hash(frozenset(self.items()))
 
@@ -34,6 +36,7 @@ class Boolean(Enum):
     TRUE = True
     FALSE = False
 
+    @override
     def __repr__(self) -> str:
         """Return the value as JSON and EDN write it."""
         return self.name.lower()

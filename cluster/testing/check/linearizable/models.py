@@ -10,7 +10,7 @@ A new data type is a subclass of `Model` and a line in `judge.JUDGES`.
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections.abc import Hashable, Iterable, Sequence
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.testing.check.history import HistoryError, Operation, Status
 
@@ -22,6 +22,7 @@ State = Hashable
 class _Illegal:
     """The state after an impossible action."""
 
+    @override
     def __repr__(self) -> str:
         return "ILLEGAL"
 
@@ -29,6 +30,7 @@ class _Illegal:
 class _Unseen:
     """Any text that no get returns."""
 
+    @override
     def __repr__(self) -> str:
         return "a string that no get returned"
 
@@ -122,6 +124,7 @@ class RegisterModel(Model):
     functions = ("read", "write", "cas")
 
     @classmethod
+    @override
     def translate(cls, operation: Operation) -> Action | None:
         """See `Model.translate`. A read of unknown outcome says nothing."""
         if operation.f == "read":
@@ -133,6 +136,7 @@ class RegisterModel(Model):
             raise HistoryError(operation.line, f"cas needs [old new], got {pair!r}")
         return ("cas", pair[0], pair[1])
 
+    @override
     def step(self, state: State, action: Action) -> State | _Illegal:
         """See `Model.step`."""
         if action[0] == "write":
@@ -143,20 +147,24 @@ class RegisterModel(Model):
         return state if action[0] == "read" else action[2]
 
     @staticmethod
+    @override
     def is_read(action: Action) -> bool:
         """See `Model.is_read`."""
         return bool(action[0] == "read")
 
+    @override
     def is_useful(self, after: State, enabled: Iterable[Action]) -> bool:
         """See `Model.is_useful`. A value that is overwritten unread can be left out."""
         return any(action[0] != "write" and action[1] == after for action in enabled)
 
     @classmethod
+    @override
     def required_state(cls, action: Action) -> tuple[Hashable] | None:
         """See `Model.sees`."""
         return None if action[0] == "write" else (action[1],)
 
     @classmethod
+    @override
     def resulting_state(cls, action: Action) -> tuple[Hashable] | None:
         """See `Model.resulting_state`. It is the last value in a write or a cas."""
         return None if action[0] == "read" else (action[-1],)
@@ -180,6 +188,7 @@ class KvAppendModel(Model):
         self._seen = sorted({action[1] for action in actions if action[0] == "get"})
 
     @classmethod
+    @override
     def translate(cls, operation: Operation) -> Action | None:
         """See `Model.translate`."""
         if operation.f == "get":
@@ -196,6 +205,7 @@ class KvAppendModel(Model):
             raise HistoryError(operation.line, f"kv-append supports only strings, got {value!r}")
         return value
 
+    @override
     def step(self, state: State, action: Action) -> State | _Illegal:
         """See `Model.step`."""
         if action[0] == "get":
@@ -205,14 +215,17 @@ class KvAppendModel(Model):
         return UNSEEN if state is UNSEEN else self._known(f"{state}{action[1]}")
 
     @staticmethod
+    @override
     def is_read(action: Action) -> bool:
         """See `Model.is_read`."""
         return bool(action[0] == "get")
 
+    @override
     def is_useful(self, after: State, enabled: Iterable[Action]) -> bool:
         """See `Model.helps`."""
         return after is not UNSEEN
 
+    @override
     def can_reach(self, state: State, read: Action, changes: Iterable[Action]) -> bool:
         """See `Model.can_reach`. A text grows by appends, or a put replaces it."""
         text: str = read[1]
@@ -226,6 +239,7 @@ class KvAppendModel(Model):
         seen = place < len(self._seen) and self._seen[place].startswith(text)
         return text if seen else UNSEEN
 
+    @override
     def show(self, state: State) -> str:
         """See `Model.show`. Of a long text, return the end, where it changes."""
         text = str(state)
@@ -242,6 +256,7 @@ class CounterModel(Model):
     initial = 0
 
     @classmethod
+    @override
     def translate(cls, operation: Operation) -> Action | None:
         """See `Model.translate`."""
         if operation.f == "read":
@@ -258,6 +273,7 @@ class CounterModel(Model):
             raise HistoryError(operation.line, f"{operation.f} needs an integer, got {value!r}")
         return value
 
+    @override
     def step(self, state: State, action: Action) -> State | _Illegal:
         """See `Model.step`."""
         if action[0] == "add":
@@ -267,10 +283,12 @@ class CounterModel(Model):
         return state if state == action[1] else ILLEGAL
 
     @staticmethod
+    @override
     def is_read(action: Action) -> bool:
         """See `Model.is_read`."""
         return bool(action[0] == "read")
 
+    @override
     def can_reach(self, state: State, read: Action, changes: Iterable[Action]) -> bool:
         """See `Model.can_reach`. The bounds are the sum of all decrements and the sum of all increments."""
         assert isinstance(state, int)

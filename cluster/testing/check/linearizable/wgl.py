@@ -30,7 +30,7 @@ A search runs in slices, so that the searches of many keys can take turns.
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from cluster.testing.check.budget import Budget
 from cluster.testing.check.history import NEVER, Operation, Status
@@ -378,9 +378,11 @@ class Search:
 class Explainer(Search):
     """A search without the reductions that turn back early, since a longer order explains more."""
 
+    @override
     def _make_future(self) -> FutureReads | None:
         return None
 
+    @override
     def _is_dead_end(self, window: _Window, crashed: int, state: State) -> bool:
         return False
 

@@ -15,6 +15,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from operator import attrgetter
+from typing import override
 
 from cluster.testing.check.history import NEVER, Operation, Status
 
@@ -53,6 +54,7 @@ class _Cluster:
         """The operations at the ends of the zone."""
         return tuple(op for op in (self.first, self.last) if op is not None)
 
+    @override
     def __str__(self) -> str:
         """Return what the zone proves."""
         value = "nil" if self.value is None else repr(self.value)

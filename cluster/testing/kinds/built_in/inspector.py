@@ -2,7 +2,7 @@
 
 import contextlib
 from collections.abc import Hashable
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.client.api import Client
 from cluster.client.etcd import TIMEOUT_S, Gateway
@@ -58,6 +58,7 @@ class BuiltInInspector(Inspector):
 
     recovery_s: ClassVar[float] = RECOVERY_S
 
+    @override
     def connect(self) -> Transport:
         """See `Inspector`."""
         api = self.evidence.scenario.workload.api
@@ -78,6 +79,7 @@ class BuiltInInspector(Inspector):
             )
         return StoreTransport(self.cluster, factor, gateway)
 
+    @override
     def begin(self) -> None:
         """Count the lost records at the end, also of a test that fails, perhaps because of them."""
         self.resources.callback(self._count_lost)
@@ -87,12 +89,14 @@ class BuiltInInspector(Inspector):
             if found := count_lost(self.cluster, self.evidence.began_unix_ms):
                 self.evidence.found.append(found)
 
+    @override
     def listen(self, feed: MessageFeed) -> None:
         """Keep the messages that are recorded anyway. Asking for appends would change the run's timing."""
         since_ms = self.evidence.began_unix_ms - self.prelude_ms
         records = feed.take(watch=False)
         self.evidence.take_messages([one for one in records if one.unix_ms >= since_ms])
 
+    @override
     def recover(self) -> str:
         """See `Inspector`. The workload goes on meanwhile."""
         began = self.now()
@@ -102,11 +106,13 @@ class BuiltInInspector(Inspector):
             self.cluster.wait_ready(self.recovery_s)  # the last requests need the brokers
         return f"all nodes had caught up after the faults; the run waited {self.now() - began:.1f} s for that"
 
+    @override
     def explain(self, error: CommandError) -> list[str]:
         """See `Inspector`."""
         frame = self.cluster.frame()
         return [headline(frame), *obstacles(frame)]
 
+    @override
     def check(self, recovery: Verdict) -> None:
         """See `Inspector`."""
         found = self.evidence.found

@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import override
 
 from cluster.client.api import Client
 from cluster.client.dlog.admin import Admin
@@ -61,14 +62,17 @@ class Borrowed(LocalCluster):
         self._last_event = max((one.sequence for one in super().events()), default=0)
         self._last_fault = max((one.number for one in super().faults()), default=0)
 
+    @override
     def events(self, since: int = 0) -> tuple[Event, ...]:
         """See `LocalCluster`."""
         return super().events(max(since, self._last_event))
 
+    @override
     def faults(self, since: int = 0) -> tuple[FaultTruth, ...]:
         """See `LocalCluster`."""
         return tuple(one for one in super().faults(since) if one.number > self._last_fault)
 
+    @override
     def messages(self, *, watch_s: float = 0) -> list[MessageRecord]:
         """See `LocalCluster`."""
         return [one for one in super().messages(watch_s=watch_s) if one.unix_ms >= self._since_ms]
@@ -112,6 +116,7 @@ class ClusterPool(Closing):
         if other := self._swap(_Idle(cluster, settings, _lasting_fault(evidence))):
             _stop(other.cluster)
 
+    @override
     def close(self) -> None:
         """Stop the idle cluster. The next test gets a new one. In a forked child, do nothing."""
         if os.getpid() == self._pid and (idle := self._swap(None)):

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.client.api import Client
 from cluster.client.types import Range, ReadMode, prefix_end
@@ -21,6 +21,7 @@ class Stored(NamedTuple):
     value_bytes: int
     sha256: bytes
 
+    @override
     def __repr__(self) -> str:
         return f"(revisions {self.create_revision} to {self.mod_revision}, version {self.version}, value {self.sha256[:4].hex()})"
 

@@ -1,7 +1,7 @@
 """Carries the requests of `workloads.requests` to raftdeck's own nodes."""
 
 import contextlib
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client import api
 from cluster.client.dlog.admin import Admin
@@ -56,6 +56,7 @@ class StoreTransport(Transport):
             )
             self._open = opening.pop_all()
 
+    @override
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         match request:
@@ -73,6 +74,7 @@ class StoreTransport(Transport):
                 return Store(self._leader).acquire(name, lease, wait_s)
         return Store(self._leader).do(request)
 
+    @override
     def close(self) -> None:
         """Disconnect."""
         self._open.close()

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.emulator.faults.table import Action
 from cluster.emulator.supervisor.inject.faults import Running
@@ -23,33 +23,40 @@ class SwitchInjector(Proxies):
         assert isinstance(operations.supervision, SwitchSupervision)
         self._switch = operations.supervision
 
+    @override
     def counts(self, verb: Action) -> str:
         """See `Injector`."""
         return _STRIKES.get(verb.group, verb.counts)
 
+    @override
     def amend(self, fault: Running) -> None:
         """See `Injector`."""
         if packets := self._switch.counts.of_fault(fault.number):
             fault.strikes["switch"] = packets
 
+    @override
     def rules_changed(self) -> Operation:
         """See `Injector`."""
         yield from self._ordered("rules")
 
+    @override
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
         """See `Injector`. The hosts do not apply them."""
         yield from ()
 
+    @override
     def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
         """See `Injector`."""
         super().share_client_rules(rules)
         self._switch.order("rules")
 
+    @override
     def settle_client_rules(self) -> Operation:
         """See `Injector`."""
         yield from self._ordered("rules")
         return (yield from super().settle_client_rules())
 
+    @override
     def losing_power(self, node: int, ending: Operation) -> Operation:
         """See `Injector`."""
         yield from self._ordered(f"power {node} failing")

@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import zmq
 
@@ -48,6 +48,7 @@ class SwitchSupervision(ServerSupervision):
         self._given = self._obeyed = 0
         self._start_at_s = 0.0
 
+    @override
     def open(self) -> None:
         """See `Supervision`."""
         path = self._run_dir / SOCKET_FILE
@@ -59,11 +60,13 @@ class SwitchSupervision(ServerSupervision):
         except OSError as error:
             raise UnfitEnvironmentError(f"the packet switch cannot start: {error}") from None
 
+    @override
     def follow_network(self, spec: ClusterSpec) -> None:
         """See `Supervision`."""
         super().follow_network(spec)
         self.order("rules")
 
+    @override
     def unmetered_traffic(self) -> str:
         """See `Supervision`."""
         return "for clients on 127.0.0.1, the emulated network leaves out TCP's handshake, slow start and acknowledgements"
@@ -99,10 +102,12 @@ class SwitchSupervision(ServerSupervision):
         return self._obeyed >= order
 
     @property
+    @override
     def descriptors(self) -> dict[int, zmq.PollEvent]:
         """See `Supervision`."""
         return {} if self._orders is None else {self._orders.fileno(): zmq.POLLIN}
 
+    @override
     def step(self) -> None:
         """See `Supervision`."""
         if self._orders is None:
@@ -129,6 +134,7 @@ class SwitchSupervision(ServerSupervision):
             self._orders.close()
         self._process, self._orders, self._obeyed = None, None, self._given
 
+    @override
     def close(self) -> None:
         """See `Supervision`."""
         self._end()

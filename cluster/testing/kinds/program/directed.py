@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from itertools import cycle
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED, NodeNames
@@ -196,6 +196,7 @@ class DirectedPlayer(Player):
         self._sent = 0
         self._last_outcome = ""
 
+    @override
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. A wrong answer or a broken rule fails it, whatever it expects."""
         self._step, self._step_began = step, len(self._seen.statuses)
@@ -209,6 +210,7 @@ class DirectedPlayer(Player):
             return Verdict.FAIL, wrong
         return problem
 
+    @override
     def _record_failure(self, finding: Finding) -> None:
         if (breach := self._breach) is None:
             finding = finding.changed(advice=self._advice or finding.advice)
@@ -282,6 +284,7 @@ class DirectedPlayer(Player):
         is_repeated = self._is_repeated or None
         return finding.with_facts(at_s=self.now(), culprits=culprits, is_repeated=is_repeated)
 
+    @override
     def _send(self, send: Send) -> Generator[None, None, str]:
         if send.kind is Sent.STOP:
             self._stop_workload()
@@ -302,6 +305,7 @@ class DirectedPlayer(Player):
         yield from self._ask(requests, SEND_S)
         return ""
 
+    @override
     def _expect(self, what: Expectation) -> Generator[None, None, str]:
         needs_status = what is Expect.WRITES or isinstance(
             what, Directed | LeaderNot | VotersChanged
@@ -400,6 +404,7 @@ class DirectedPlayer(Player):
             if part.process.state is ProcessState.RUNNING
         }
 
+    @override
     def _until(
         self, condition: Callable[[], bool], seconds: float | None = None, *, pause_s: float = 0
     ) -> Generator[None, None, bool]:

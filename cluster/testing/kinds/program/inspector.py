@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import CommandError
 from cluster.emulator.local import LocalCluster
@@ -44,6 +44,7 @@ class GuestInspector(Inspector):
         self.cluster.messages(watch_s=self.prelude_ms / 1000)
 
     @property
+    @override
     def sample_s(self) -> float:
         """See `Inspector`. A look wakes every host, so many nodes get few of them unless there are faults."""
         scenario = self.evidence.scenario
@@ -53,6 +54,7 @@ class GuestInspector(Inspector):
         is_calm = scenario.cluster.nodes > MANY_NODES and not (has_faults or self.log)
         return CALM_SAMPLE_S if is_calm else super().sample_s
 
+    @override
     def begin(self) -> None:
         """See `Inspector`."""
         self.resources.callback(self._take_report)
@@ -66,10 +68,12 @@ class GuestInspector(Inspector):
         )
         self.resources.callback(self._stopping.set)
 
+    @override
     def connect(self) -> Transport:
         """See `Inspector`."""
         return GuestTransport(self.cluster.run_dir, self.cluster.spec.nodes)
 
+    @override
     def player(self) -> Player:
         """See `Inspector`. If the steps send requests, `check` reads their keys."""
         scenario = self.evidence.scenario
@@ -84,17 +88,20 @@ class GuestInspector(Inspector):
             )
         return self._directed or super().player()
 
+    @override
     def refresh(self) -> None:
         """See `Inspector`."""
         with contextlib.suppress(CommandError):  # the end asks again, and reports the error
             self.evidence.guests = self.cluster.guest_report()
 
+    @override
     def recover(self) -> str:
         """See `Inspector`. The workload stops first, because --availability counts every request."""
         self._stop_workload()
         self.evidence.seconds = self.now()  # a step may have stopped the workload earlier
         return super().recover()
 
+    @override
     def check(self, recovery: Verdict) -> None:
         """See `Inspector`."""
         for _ in chain(self._directed.read_back() if self._directed else (), self._check_calm()):
@@ -102,6 +109,7 @@ class GuestInspector(Inspector):
         self._stopping.set()
         self._measuring.result()
 
+    @override
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """See `Inspector`."""
         started = {part.process.pid for part in frame.nodes if part.fresh}.union(self._pids)
@@ -122,6 +130,7 @@ class GuestInspector(Inspector):
             if self.clients is not None and any(one.kind == "flood" for one in report.mistakes):
                 self.clients.scheduler.give_up()
 
+    @override
     def listen(self, feed: MessageFeed) -> None:
         """Have all messages recorded. The report reads those around a failure from the recording."""
         if self._output.shows_messages:

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.faults import FaultTruth
@@ -28,6 +28,7 @@ class _Setup(Setup):
     needs_new_nodes = True
     wraps_program = True
 
+    @override
     def fit(
         self, scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None, /
     ) -> Scenario:
@@ -43,6 +44,7 @@ class _Judge(Judge):
     excuse = staticmethod(excused)
     explain = staticmethod(explain)
 
+    @override
     def spared_faults(self, evidence: Evidence, /) -> tuple[list[FaultTruth], str]:
         return judges.without_traffic(evidence), judges.traffic_note(evidence)
 
@@ -55,15 +57,18 @@ class _Reporter(Reporter):
     diagram_notes = ("The messages of clients are left out.",)
     draw_elections = staticmethod(around_statuses)
 
+    @override
     def notes(self, evidence: Evidence, findings: Sequence[Finding], /) -> list[str]:
         """Warn of an overload that no problem names."""
         overload = overload_at(evidence, None)
         is_named = any(one.doubt == overload for one in findings)
         return [f"warning: {overload}"] if overload and not is_named else []
 
+    @override
     def measures(self, evidence: Evidence, findings: Sequence[Finding], /) -> dict[str, Any]:
         return {} if evidence.guests is None else judges.measures(evidence.guests, findings)
 
+    @override
     def draw_failure(
         self, run: Evidence, data: Path, failed: Sequence[Finding], at_s: float | None, _: str, /
     ) -> list[Episode]:

@@ -1,6 +1,6 @@
 """The default scenario of a user's program, and the check that a scenario can say something about one."""
 
-from typing import get_args
+from typing import get_args, override
 
 from msgspec.structs import replace
 
@@ -19,10 +19,12 @@ from cluster.testing.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 class ProgramPlanner(Planner):
     """The defaults are Maelstrom's."""
 
+    @override
     def traffic(self, request: TestRequest, nodes: int, /) -> Traffic:
         """See `Planner`."""
         return Traffic(kind=request.overrides.kind or "lin-kv", concurrency=nodes)
 
+    @override
     def blank(self, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
         shape = ScenarioCluster(request.overrides.nodes or 5)

@@ -8,7 +8,7 @@ import resource
 from collections import deque
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 import zmq
@@ -69,6 +69,7 @@ class Guests(Supervision):
         self._first: list[Mistake] = []
         self._last: deque[Mistake] = deque(maxlen=MISTAKES_MAX // 2)
 
+    @override
     def open(self) -> None:
         """Listen for the hosts. Call this before the first one starts."""
         self._streams = streams = Streams()
@@ -80,6 +81,7 @@ class Guests(Supervision):
             raise UnfitEnvironmentError(f"{error.filename}: {error.strerror}") from None
 
     @property
+    @override
     def descriptors(self) -> dict[int, zmq.PollEvent]:
         """What `step` waits for, with the flags of ZeroMQ's poller."""
         if self._streams is None:
@@ -89,11 +91,13 @@ class Guests(Supervision):
         }
         return dict.fromkeys(self._streams.readers, zmq.POLLIN) | full
 
+    @override
     def close(self) -> None:
         """Close the sockets."""
         if self._streams is not None:
             self._streams.close()
 
+    @override
     def step(self) -> None:
         """Answer the requests that have arrived, and take the reports."""
         if (streams := self._streams) is not None:
@@ -101,10 +105,12 @@ class Guests(Supervision):
                 streams.dispatch(streams.wait(0))
                 streams.flush()
 
+    @override
     def describe(self, kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
         """See `Supervision`."""
         return describe(kind, fields)
 
+    @override
     def report(self) -> Any:
         """Return a `GuestReport` as plain values."""
         self.step()

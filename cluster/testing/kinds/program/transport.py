@@ -1,7 +1,7 @@
 """Carries the requests of a workload to a user's nodes."""
 
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from cluster.external.maelstrom.client import GuestClient
 from cluster.external.maelstrom.wire import guest_numbers
@@ -21,6 +21,7 @@ class GuestTransport(Transport):
         self._numbers = guest_numbers(nodes)
         self._link = GuestClient(run_dir, nodes)
 
+    @override
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         assert isinstance(workload, MessageWorkload)
@@ -30,6 +31,7 @@ class GuestTransport(Transport):
         except TimeoutError:
             return None
 
+    @override
     def close(self) -> None:
         """Disconnect. Open calls end as if they had timed out."""
         self._link.close()

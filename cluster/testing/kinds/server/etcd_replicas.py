@@ -9,7 +9,7 @@ import zlib
 from base64 import b64decode
 from collections.abc import Callable, Hashable, Mapping
 from itertools import combinations, pairwise
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from cluster.client.types import ClientError
 from cluster.testing.check.finding import Finding, Verdict
@@ -40,6 +40,7 @@ class _Stored(NamedTuple):
     crc: int
     lease: int
 
+    @override
     def __repr__(self) -> str:
         lease = f", lease {self.lease:x}" if self.lease else ""
         return f"(revisions {self.created} to {self.modified}, version {self.version}, CRC {self.crc}{lease})"

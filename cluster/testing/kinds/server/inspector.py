@@ -4,6 +4,7 @@ import heapq
 import math
 import time
 from functools import cached_property
+from typing import override
 
 from cluster.common.exits import CommandError, WaitTimeoutError
 from cluster.emulator.local import LocalCluster, node_error
@@ -46,6 +47,7 @@ class ServerInspector(Inspector):
     def _warnings(self) -> LogWarnings:
         return LogWarnings()
 
+    @override
     def begin(self) -> None:
         """See `Inspector`."""
         evidence = self.evidence
@@ -57,6 +59,7 @@ class ServerInspector(Inspector):
         events = self.evidence.events
         events[:] = heapq.merge(events, self._warnings.events, key=lambda event: event.unix_ms)
 
+    @override
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """See `Inspector`."""
         self._overlaps.see(frame, clock.monotonic_ns())
@@ -66,6 +69,7 @@ class ServerInspector(Inspector):
         self.note_waiting(cluster, frame)
         self.note_arrivals(part.node for part in frame.nodes)
 
+    @override
     def first_frame(self) -> ClusterFrame:
         """See `Inspector`."""
         self.cluster.wait_ready(self._timeout_s)
@@ -79,6 +83,7 @@ class ServerInspector(Inspector):
         self.evidence.actions = [one.name for one in frame.declared if one.is_action]
         return frame
 
+    @override
     def connect(self) -> Transport:
         """See `Inspector`."""
         if self.cluster.spec.kafka:  # its library is an extra
@@ -93,6 +98,7 @@ class ServerInspector(Inspector):
             roaming=self.evidence.scenario.workload.roaming,
         )
 
+    @override
     def player(self) -> Player:
         """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
         player = super().player()
@@ -104,6 +110,7 @@ class ServerInspector(Inspector):
             player.count_from_now()
         return player
 
+    @override
     def has_failed(self) -> bool:
         """See `Inspector`. The evidence may have a crash before it has the fault that explains it."""
         if certain_failure(self.evidence) is None:
@@ -111,10 +118,12 @@ class ServerInspector(Inspector):
         self.evidence.take(self.cluster.faults(self.evidence.began_unix_ms))
         return certain_failure(self.evidence) is not None
 
+    @override
     def ends_steps(self) -> bool:
         """See `Inspector`. After a missing write, only the final checks tell a loss from a diverged replica."""
         return bool(self.clients and self.clients.has_missed_write) or self.has_failed()
 
+    @override
     def recover(self) -> str:
         """See `Inspector`."""
         began = self.now()
@@ -138,6 +147,7 @@ class ServerInspector(Inspector):
             )
         return text
 
+    @override
     def explain(self, error: CommandError) -> list[str]:
         """See `Inspector`."""
         frame = self.cluster.frame()
@@ -150,6 +160,7 @@ class ServerInspector(Inspector):
             )
         return lines
 
+    @override
     def check(self, recovery: Verdict) -> None:
         """Judge the claims to lead, and compare the replicas."""
         self._overlaps.judge_terms(self.evidence)

@@ -1,5 +1,7 @@
 """What a real server decides in the plan of a test, with raftdeck's clients or with a user's."""
 
+from typing import override
+
 from msgspec.structs import replace
 
 from cluster.common.exits import UsageError
@@ -26,11 +28,13 @@ class ServerPlanner(Planner):
 
     default_nodes = DEFAULT_NODES
 
+    @override
     def traffic(self, request: TestRequest, nodes: int, /) -> Traffic:
         """See `Planner`."""
         pace = KAFKA_PACE if _api(request) == "kafka" else {}
         return replace(super().traffic(request, nodes), **pace)
 
+    @override
     def blank(self, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
         if request.program and (request.overrides.kind in GUEST_WORKLOADS or not _api(request)):
@@ -42,6 +46,7 @@ class ServerPlanner(Planner):
             return replace(scenario, name="log", workload=replace(scenario.workload, kind="log"))
         return scenario
 
+    @override
     def adapt(self, scenario: Scenario, request: TestRequest, /) -> Scenario:
         """See `Planner`. A command may speak any protocol, and then gets the pace of etcd."""
         api = _api(request)
@@ -49,6 +54,7 @@ class ServerPlanner(Planner):
             return adapted(scenario, api or "etcd", traffic=stand_in([api]))
         return adapted(scenario, api)
 
+    @override
     def fit_cluster(self, scenario: Scenario, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
         if request.program is None:  # a scenario has only named this kind
@@ -59,6 +65,7 @@ class ServerPlanner(Planner):
             return scenario.for_kind(kind_name)
         return fitted(scenario, name, _api(request) or "etcd", kind_name=kind_name)
 
+    @override
     def unsuited(self, scenario: Scenario, request: TestRequest, /) -> str:
         """See `Planner`."""
         return unsuited(scenario, _api(request))
@@ -67,6 +74,7 @@ class ServerPlanner(Planner):
 class ClientPlanner(ServerPlanner):
     """The methods of a user's client decide the workload."""
 
+    @override
     def traffic(self, request: TestRequest, nodes: int, /) -> Traffic:
         """See `Planner`. A block has a workload only if it names one."""
         assert request.program is not None
@@ -74,6 +82,7 @@ class ClientPlanner(ServerPlanner):
             return super().traffic(request, nodes)
         return traffic_for(request.program, request.overrides.kind, nodes)
 
+    @override
     def blank(self, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
         assert request.program is not None
@@ -82,6 +91,7 @@ class ClientPlanner(ServerPlanner):
         shape, traffic = ScenarioCluster(nodes, server=server.name), self.traffic(request, nodes)
         return without_steps(server.name, shape, traffic, ", with your client")
 
+    @override
     def adapt(self, scenario: Scenario, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
         assert request.program is not None

@@ -1,7 +1,7 @@
 """How a test runs, judges and reports a real server."""
 
 from dataclasses import replace
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.common.text.masking import masked
 from cluster.emulator.supervisor.children.processes import NodeProgram
@@ -25,21 +25,25 @@ class _Setup(Setup):
     measures_processes = False  # they are the hosts
     fit = staticmethod(fit)
 
+    @override
     def options(self, program: NodeProgram, /) -> list[str]:
         client, server = client_of(program), program.server
         return [*(client.flags if client else ()), *(options_for(server) if server else ())]
 
+    @override
     def arguments(self, program: NodeProgram, /) -> list[str]:
         words = self.options(program)
         end = words.index("--") if "--" in words else len(words)
         words[:end] = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))]
         return masked(words)
 
+    @override
     def client_libraries(self, program: NodeProgram, /) -> dict[str, str] | None:
         return client.libraries() if (client := client_of(program)) else None
 
 
 class _Judge(Judge):
+    @override
     def judge_nodes(self, _run: Evidence, _: History, findings: list[Finding], /) -> list[Finding]:
         return findings  # the inspector knows whose terms count
 

@@ -2,7 +2,7 @@
 
 import contextlib
 from collections.abc import Mapping, Sequence
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.table import Action
@@ -31,6 +31,7 @@ class Proxies(Injector):
         self.bypasses: list[str] = []
         """Since the start of the cluster: the recipe stays wrong when a node restarts."""
 
+    @override
     def step(self) -> None:
         """Add an event for each new bypass."""
         for snapshot in self._operations.observer.snapshots():
@@ -42,25 +43,30 @@ class Proxies(Injector):
                         effect="network faults prove nothing",
                     )  # fmt: skip
 
+    @override
     def counts(self, verb: Action) -> str:
         """See `Injector`."""
         return LINK_STRIKES if verb.group == "net" else verb.counts
 
+    @override
     def amend(self, fault: Running) -> None:
         """See `Injector`. A fault of links proves nothing if a server has gone around its proxy."""
         if self.bypasses and fault.verb.group == "net":
             fault.bypass = self.bypasses[0]
 
+    @override
     def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
         """See `Injector`."""
         with contextlib.suppress(FileNotFoundError):  # the run directory was removed
             write_client_rules(self._operations.ports.run_dir, list(rules))
 
+    @override
     def settle_client_rules(self) -> Operation:
         """See `Injector`."""
         yield from together([self.tell_rules(node) for node in self._operations.processes])
         return []
 
+    @override
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
         """Wait until a proxy applies the written rules to all connections. A frozen or dead one does so later."""
         process, deadline = self._operations.processes[node], monotonic() + ANSWER_TIMEOUT_S

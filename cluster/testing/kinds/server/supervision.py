@@ -5,7 +5,7 @@ import os
 import re
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.common.files.arrivals import PAUSED_FILE, THAW_S
@@ -77,12 +77,14 @@ class ServerSupervision(Supervision):
             self.select_s = KAFKA_SELECT_S
 
     @classmethod
+    @override
     def occupy(
         cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram
     ) -> contextlib.AbstractContextManager[object]:
         """See `Supervision`."""
         return occupy_ports(spec, run_dir, program)
 
+    @override
     def unmetered_traffic(self) -> str:
         """See `Supervision`."""
         return (
@@ -90,6 +92,7 @@ class ServerSupervision(Supervision):
             " acknowledgements; --network packets has them"
         )
 
+    @override
     def step(self) -> None:
         """Tell the proxies whether a node is frozen, or has just been."""
         since_ns = monotonic_ns() - THAW_S * 1e9
@@ -102,6 +105,7 @@ class ServerSupervision(Supervision):
             with contextlib.suppress(OSError):  # a verdict then claims fewer requests
                 (mark.touch if is_paused else mark.unlink)()
 
+    @override
     def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
         """See `Supervision`. A server may need a majority to become ready, so without one, return a note."""
         process, name, began = self._processes[node], self._spec.names(node), monotonic()
@@ -123,6 +127,7 @@ class ServerSupervision(Supervision):
                 yield
         raise start_error(self._spec, node)
 
+    @override
     def prepare_restart(
         self, node: int, program: NodeProgram, faults: Callable[[int], list[FaultTruth]]
     ) -> str:
@@ -138,6 +143,7 @@ class ServerSupervision(Supervision):
             restart_mark(self._run_dir, node).touch()
         return ""
 
+    @override
     def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
         """See `Supervision`. etcd's leader would wait 7 s to hand over to a member that is stopping too."""
         parts = [part for part in self._spec.parts if not set(part.nodes).isdisjoint(nodes)]

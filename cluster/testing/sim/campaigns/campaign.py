@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from time import process_time
-from typing import cast
+from typing import cast, override
 
 from cluster.testing.check.finding import Verdict
 from cluster.testing.sim.campaigns.judges import JudgeError, WorldResult, judge_run
@@ -33,6 +33,7 @@ class SeedFailure:
         """The command that runs this seed again, with its trace."""
         return f"raftdeck sim replay {self.seed}{self.option}"
 
+    @override
     def __str__(self) -> str:
         return f"seed {self.seed} at {self.at_ns / 1e9:.6f} s: {self.text}\n  {self.command}"
 

@@ -11,7 +11,7 @@ as `wal verify` does, starts all nodes from what is left, and they must agree on
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final
+from typing import Final, override
 
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.testing.sim.campaigns.judges import WorldResult, judge_run
@@ -82,6 +82,7 @@ class CrashPoint:
     fuse: int | None
     """Operations until power fails in the second recovery."""
 
+    @override
     def __str__(self) -> str:
         return (
             f"{self.death.value} {'after' if self.after else 'before'} {self.kind} number"
@@ -168,6 +169,7 @@ class CrashPointWorld(World):
         self._torn = Stream(point.seed, "crash torn")
         self.heap.at(point.armed_ns, self._arm)
 
+    @override
     def run(self) -> None:
         """Run until all nodes agree, cut their power, check the logs, and run until they agree again."""
         super().run()
@@ -186,6 +188,7 @@ class CrashPointWorld(World):
                 raise LivenessError(self._what_is_missing())
             self.heap.run_until(self.heap.now + _LOOK_NS)
 
+    @override
     def _agreed(self) -> bool:
         if not self.struck:
             for node in self.nodes.values():

@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import override
 
 from node.raft.types import (
     LONG_AGO,
@@ -101,6 +102,7 @@ class StoredLog:
                 return meta.base_index == wanted.base_index and meta.term == wanted.term
         return False
 
+    @override
     def __str__(self) -> str:
         """Return a short description of the content."""
         last = name_of(self.batches[-1]) if self.batches else "no batch"

@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from msgspec.structs import replace
 
@@ -38,6 +38,7 @@ class DebuggedProcesses(Processes):
         os.set_blocking(self._keyboard.fileno(), True)
         threading.Thread(target=_copy_stdin, args=[os.open(pipe, os.O_WRONLY)], daemon=True).start()
 
+    @override
     def close(self) -> None:
         """See `Processes`. Raises KeyboardInterrupt if the user has quit pdb, which is no crash of the node."""
         has_quit = Path(self._root.name, "quit").exists()
@@ -46,6 +47,7 @@ class DebuggedProcesses(Processes):
         if has_quit:
             raise KeyboardInterrupt
 
+    @override
     def begin_run(self, plan: GuestPlan) -> None:
         """Find out in a silent run whether the files need a tracer, so that the user sees only one run."""
         if plan.cuts_files:
@@ -54,6 +56,7 @@ class DebuggedProcesses(Processes):
             self.has_missed_files = trial.is_watching
         super().begin_run(plan)
 
+    @override
     def _start(self, node: int, variables: Mapping[str, str] | None = None) -> Process:
         variables = {"PYTHONBREAKPOINT": os.environ.get("PYTHONBREAKPOINT", f"{_HOOK}.stop")}
         variables["RAFTDECK_DEBUGGED"] = "1"  # a native program then does not fork

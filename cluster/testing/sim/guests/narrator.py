@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -82,6 +82,7 @@ class Sentence:
     has_pronoun: bool = field(default=False, kw_only=True)
     """It says "it" or "its", so it cannot be about several nodes."""
 
+    @override
     def __str__(self) -> str:
         verb, _, rest = self.text.partition(" ")
         verb = verb.removesuffix("s") if len(self.who) > 1 else verb

@@ -1,6 +1,7 @@
 """What one simulated run of a user's program leaves: its verdict, its figures, and its journal."""
 
 from dataclasses import dataclass, field, replace
+from typing import override
 
 from cluster.external.maelstrom.journal import Incident, Step
 from cluster.testing.check.finding import Finding
@@ -39,6 +40,7 @@ class GuestFailure:
         found = self.found.changed(judge=kind, reason=text, lines=[], cause="", advice=advice)
         return replace(self, found=found)
 
+    @override
     def __str__(self) -> str:
         return f"{self.text}\nhint: {self.found.hint}" if self.found.hint else self.text
 

@@ -5,12 +5,13 @@ import io
 import os
 import pdb
 import sys
-from typing import NoReturn
+from typing import NoReturn, override
 
 
 class _Keyboard(io.StringIO):
     """The replay's stdin, through a named pipe beside this file. All nodes share it, so none may read ahead."""
 
+    @override
     def readline(self, _size: int = -1, /) -> str:  # type: ignore[override]  # as in StringIO
         path = os.path.join(os.path.dirname(__file__), "keyboard")
         with io.FileIO(os.open(path, os.O_RDONLY | os.O_NONBLOCK)) as pipe:
@@ -19,6 +20,7 @@ class _Keyboard(io.StringIO):
 
 
 class _Debugger(pdb.Pdb):
+    @override
     def do_quit(self, arg: str) -> NoReturn:
         """End the replay."""
         io.FileIO(os.path.join(os.path.dirname(__file__), "quit"), "w").close()

@@ -20,7 +20,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 import msgspec
 import psutil
@@ -507,6 +507,7 @@ class Processes(Closing):
         """Tell whether a node has a file in its temporary or its current directory, which no power cut reaches."""
         return any(x.has_scratch for x in self._own_files.values()) or self.mirror.has_written
 
+    @override
     def close(self) -> None:
         """Kill all processes, and remove their files."""
         while self._running:

@@ -1,7 +1,7 @@
 """The faults of a user's program as values, and the events for which they can wait."""
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from cluster.common.text.suggestions import choices
 from cluster.testing.sim.guests.clock import TRUE_RATE
@@ -65,6 +65,7 @@ class GuestFault(ScheduledFault):
     types: int = ALL_TYPES
     """Noise hits this permille of the types of messages. If not all, a duplicate comes up to seconds later."""
 
+    @override
     def __post_init__(self) -> None:
         ScheduledFault.__post_init__(self)
         if self.kind not in _KINDS:

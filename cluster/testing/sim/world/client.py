@@ -1,6 +1,7 @@
 """Simulated clients: a small workload of reads and writes on a few shared keys."""
 
 from collections.abc import Sequence
+from typing import override
 
 from cluster.client.types import GetResult, read_mode
 from cluster.testing.sim.checks.oracle import Op
@@ -38,15 +39,18 @@ class SimClient(Caller):
         self._finishing = False
 
     @property
+    @override
     def done(self) -> bool:
         """Whether the last operation has been acknowledged."""
         return self._last is not None and self._last.status == "ok" and not self._open
 
+    @override
     def start(self) -> None:
         """Begin the workload."""
         for _ in range(self._width):
             self._heap.after(self._stream.below(self._think_ns + 1), self._next)
 
+    @override
     def finish(self, members: Sequence[NodeId]) -> None:
         """End the workload: at once, or when the client has done its minimum of operations.
 
@@ -120,6 +124,7 @@ class SimClient(Caller):
     def _invoke(self, op: Op, operation: Operation) -> None:
         self._write(op, operation, self._patience)
 
+    @override
     def _ended(self, op: Op) -> None:
         if op.status == "ok":
             self._learn(op)

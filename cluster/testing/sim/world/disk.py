@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from wal.faults.draws import Stream
 from wal.faults.memory_disk import MemoryDisk, MemoryFile
@@ -88,6 +88,7 @@ class SimDisk(MemoryDisk):
         self._shortened: dict[str, int] = {}
         """Files with a write that was cut short and not repeated yet, with the offset of its beginning."""
 
+    @override
     def kill(self) -> None:
         """See `MemoryDisk.kill`. It also clears the power cut that is armed."""
         super().kill()
@@ -96,6 +97,7 @@ class SimDisk(MemoryDisk):
 
     # ---- faults ----------------------------------------------------------------------------
 
+    @override
     def begin(self, operation: str, path: str) -> None:
         """Count down to the armed power cut before an operation; strike; fail a sync."""
         if self.fuse is not None:
@@ -112,6 +114,7 @@ class SimDisk(MemoryDisk):
         if self.full and operation == "create":
             raise OSError(errno.ENOSPC, "No space left on device", path)
 
+    @override
     def end(self, operation: str, path: str) -> None:
         """Count an operation that was performed, or strike."""
         trap = self.trap
@@ -123,6 +126,7 @@ class SimDisk(MemoryDisk):
         self.trap = None
         trap.spring(path)
 
+    @override
     def store(self, file: MemoryFile, offset: int, block: bytes) -> None:
         """Write a block. A fault may store none of it or a part, and raise."""
         if self.failing_writes:
@@ -140,6 +144,7 @@ class SimDisk(MemoryDisk):
             self.shorts_mended += 1
         file.inode.write(offset, block)
 
+    @override
     def space(self, path: str) -> Space:
         """See `Filesystem.space`."""
         if not self.tight:

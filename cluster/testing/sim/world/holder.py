@@ -1,7 +1,7 @@
 """A client that holds leases of keys: it grants, attaches, renews and revokes them, or lets them expire."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.client.types import LINEARIZABLE
 from cluster.testing.sim.checks.oracle import Op
@@ -31,10 +31,12 @@ class LeaseHolder(Caller):
         self._leases: list[int] = []
         self._finished = False
 
+    @override
     def start(self) -> None:
         """See `Caller`."""
         self._heap.after(self._stream.below(_PAUSE_NS_MAX), self._next)
 
+    @override
     def finish(self, members: Sequence[NodeId]) -> None:
         """See `Caller`."""
         self._finished = True
@@ -60,6 +62,7 @@ class LeaseHolder(Caller):
     def _ask(self, key: bytes, write: Write) -> None:
         self._write(Op(self.number, "lease", 0, key, {}), request(write), _PATIENCE_NS)
 
+    @override
     def _ended(self, op: Op) -> None:
         if isinstance(op.result, Outcome) and op.result.detail:
             lease = unpack_result(op.result.detail).lease

@@ -4,7 +4,7 @@ Group 0 lags in two ways. It gets filler entries, so that a restarted node repla
 And from time to time one node receives none of its entries, or none of its messages.
 """
 
-from typing import Final, cast
+from typing import Final, cast, override
 
 from msgspec.structs import replace
 
@@ -46,12 +46,14 @@ class SettingsUsers(LogUsers):
         self._lagging, self._hears_leader = 0, True
         self._loop.spawn(self._lag())
 
+    @override
     def drops(self, message: Message) -> bool:
         """See `LogUsers`."""
         if message.to != self._lagging or message.group != _ROOT or self._is_calm:
             return False
         return type(message) is Append or not (self._hears_leader or type(message) is Parcel)
 
+    @override
     def watch(self, node: SimNode) -> None:
         """Also check each new state of a partition."""
         for number, group in node.multi.groups.items():
@@ -67,6 +69,7 @@ class SettingsUsers(LogUsers):
                 )
         super().watch(node)
 
+    @override
     def missing(self) -> list[str]:
         """In the end, each member runs exactly the partitions of the catalog, and has deleted removed ones."""
         if missing := super().missing():
@@ -104,6 +107,7 @@ class SettingsUsers(LogUsers):
             self._world.note(f"group 0 lags on node {self._lagging or 'none'}")
             await self._loop.sleep(stream.below(3 * SECOND))
 
+    @override
     async def _change(self, router: Router) -> None:
         log, stream = self._log, self._stream
         what = stream.pick(("retention", "retention", "compaction", "second log", "", ""))
@@ -137,9 +141,11 @@ class SettingsUsers(LogUsers):
                 self._others = Catalog()
         await self._publish(self._log)
 
+    @override
     def _catalog(self) -> Catalog:
         return changes.with_log(self._others, self._log)
 
+    @override
     async def _publish(self, log: LogSpec) -> None:
         """The version keeps a replayed catalog from passing as the acknowledgement."""
         self._version += 1

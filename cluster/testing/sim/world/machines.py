@@ -1,7 +1,7 @@
 """The hardware of a plan, and how a seed draws it."""
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from node.hardware.machines import Hardware
 from node.hardware.notation import read_hardware, texts_of
@@ -24,6 +24,7 @@ class Machines:
     round_trips: str = ""
     client_region: str = ""
 
+    @override
     def __str__(self) -> str:
         return ", ".join(f"{name} {x}" for name, x in texts_of(self).items() if x) or "the host's"
 

@@ -1,7 +1,7 @@
 """The replicated map for coroutines in a simulated world: the real `ClientCore` on the simulated network."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client.core import ClientCore
 from cluster.client.dlog.map import Map, Subject
@@ -84,6 +84,7 @@ class MapUsers(LogUsers):
         super().__init__(world)
         self._client = MapClient(world, world.nodes, self._run)
 
+    @override
     def receive(self, node: int, target: int, frame: object) -> None:
         """Take a reply."""
         if target == ADDRESS:
@@ -91,6 +92,7 @@ class MapUsers(LogUsers):
         else:
             super().receive(node, target, frame)
 
+    @override
     def node_lost(self, node: int) -> None:
         """Note a broken connection."""
         self._client.node_lost(node)

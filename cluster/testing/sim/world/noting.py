@@ -6,7 +6,7 @@ counts as having left when it reaches its receiver's socket, because only then i
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, override
 
 from cluster.emulator.status.message_log import MessageLog
 from cluster.testing.sim.world.node import SimNode
@@ -35,15 +35,18 @@ class NotingWorld(World):
         message_trace.watch_always(always=self._watched)
         return message_trace
 
+    @override
     def message_trace(self, node: NodeId) -> MessageTrace:
         """See `NodeWorld`."""
         return self._rings[node]
 
+    @override
     def stopped(self, node: SimNode) -> None:
         """See `NodeWorld`."""
         super().stopped(node)
         self.messages.lose(node.node, self.heap.now // 1000, f"n{node.node} ended")
 
+    @override
     def holds(self, message: Message, frame: object) -> bool:
         """See `NodeWorld`."""
         is_held = super().holds(message, frame)
@@ -69,6 +72,7 @@ class NotingWorld(World):
         else:
             numbers.append(self._rings[message.sender].sent(message, "waiting", duplicate=True))
 
+    @override
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if id(frame) in self._under_way and self.nodes[NodeId(target)].up:
             self._settle(frame, "left", "")
@@ -83,6 +87,7 @@ class NotingWorld(World):
             del self._under_way[id(frame)]
         self._report(message.sender)
 
+    @override
     def turned(self, node: SimNode, messages: Sequence[Message], requests: int) -> None:
         """See `NodeWorld`."""
         now_us = self.heap.now // 1000

@@ -7,7 +7,7 @@ and takes no time. There are no faults and no snapshots.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from cluster.client.bulk import BulkResult, PutList
 from cluster.client.core import ClientCore
@@ -82,6 +82,7 @@ class _PricedNode(SimNode):
     def _work(self, duration_ns: int) -> int:
         return self._processor.occupy(self._heap.now, 0, duration_ns)
 
+    @override
     def receive(self, source: int, frame: object) -> None:
         work = sum(
             self._prices.following.of(*batch)
@@ -91,6 +92,7 @@ class _PricedNode(SimNode):
             work = self._prices.leading.of(request.count, len(request.body))
         self._heap.at(self._work(work), super().receive, source, frame)
 
+    @override
     def send(self, messages: Sequence[Message]) -> None:
         for message in messages:
             batches = _batches(message) or [(0, 0)]  # a heartbeat costs as much as an empty batch
@@ -154,6 +156,7 @@ class PricedWorld(World):
         for request in self._client.poll(now):
             self.network.send(_CLIENT, request.node, list(request.parts))
 
+    @override
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if target == _CLIENT:
             assert isinstance(frame, list)

@@ -5,7 +5,7 @@ within milliseconds after a write, so they almost never meet one.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.client.types import ReadMode
 from cluster.testing.sim.checks.oracle import Op
@@ -33,9 +33,11 @@ class Probe(Caller):
         """What follows each open put, by the `id` of its operation."""
         self._finished = False
 
+    @override
     def start(self) -> None:
         """See `Caller`."""
 
+    @override
     def finish(self, members: Sequence[NodeId]) -> None:
         """See `Caller`."""
         self._finished = True
@@ -65,6 +67,7 @@ class Probe(Caller):
         self._then[id(op)] = then if count == 1 else lambda: self.put(count - 1, then)
         self._write(op, put(self._key, value), _WRITE_NS)
 
+    @override
     def _ended(self, op: Op) -> None:
         if op.kind == "put":
             self._heap.after(0, self._then.pop(id(op)))

@@ -13,7 +13,7 @@ own log. A write may be missing only if its client had the answer before the res
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Literal
+from typing import Literal, override
 
 from cluster.common.text.suggestions import choices
 from wal.common.quantities import MS
@@ -195,6 +195,7 @@ class ScheduledFault:
         if self.victims not in ROLES:
             raise ValueError(f"victims: there is no {self.victims!r}{choices(self.victims, ROLES)}")
 
+    @override
     def __str__(self) -> str:
         amount = f" {self.amount}" if self.amount else ""
         if self.amount:

@@ -6,7 +6,7 @@ All other promises of the log hold as with syncs, and the group must get every r
 
 import contextlib
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 from cluster.client.dlog.errors import BehindEndError, DataLossError, TrimmedError
 from cluster.client.dlog.groups import Groups, Offset, Progress
@@ -56,10 +56,12 @@ class SyncUsers(MapUsers):
 
     # ---- for the world --------------------------------------------------------------------
 
+    @override
     def missing(self) -> list[str]:
         """In the end, the group has read everything too."""
         return super().missing() or ([] if all(self._is_done) else ["the group is not done"])
 
+    @override
     def judged(self) -> LogHistory:
         """Return the history for `check_log`, in which the excused losses have no answer. Raises `GroupError`."""
         for entry in filter(self._is_owed, self.history.final):
@@ -87,6 +89,7 @@ class SyncUsers(MapUsers):
 
     # ---- the users ------------------------------------------------------------------------
 
+    @override
     def _write(self, writer: LogWriter, stream: Stream) -> Future[Chunk]:
         first, sent_at = len(self.history.writes), self._loop.now
         done = super()._write(writer, stream)
@@ -94,6 +97,7 @@ class SyncUsers(MapUsers):
         done.then(lambda _: self._times.update(dict.fromkeys(values, (sent_at, self._loop.now))))
         return done
 
+    @override
     async def _publish(self, log: LogSpec) -> None:
         """Also let the group read the new partitions."""
         for number in range(len(self._is_done), len(log.partitions)):

@@ -8,7 +8,7 @@ import contextlib
 import io
 from collections.abc import Coroutine
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.client.dlog.map import Map
 from cluster.client.dlog.percolator.timestamps import SOURCES, Timestamps
@@ -55,6 +55,7 @@ class TransactionUsers(MapUsers):
                 self._use_lists(number, shared, Timestamps(shared, source, number, _SKEW_MS))
             )
 
+    @override
     def request(self, changes: int) -> None:
         """Also await a transaction of each kind. Their users then pause until everything heals."""
         self.awaited |= {name: f"a transaction of {name}" for name in self._users}
@@ -85,6 +86,7 @@ class TransactionUsers(MapUsers):
 
     # ---- the log --------------------------------------------------------------------------
 
+    @override
     async def _produce(self, number: int) -> None:
         self._busy.add(f"producer {number}")
         writers: list[LogWriter] = []
@@ -138,6 +140,7 @@ class TransactionUsers(MapUsers):
         if fate is not Status.OK:
             raise DefiniteError("the producer starts again")
 
+    @override
     async def _end_of(self, number: int) -> int:
         """End the abandoned transactions first. Else the successors of a partition would never open."""
         assert self._transactions is not None

@@ -9,7 +9,7 @@ whether a difference counts.
 import re
 from collections.abc import Callable, Sequence
 from statistics import median_low
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from cluster.emulator.knobs.records import LOG_STEP
 from cluster.emulator.knobs.table import KNOBS, READ_KNOBS
@@ -189,6 +189,7 @@ class Change(NamedTuple):
     measured: Measured | None = None
     """The figures that a lesson's caption gives for it. They replace those of the history."""
 
+    @override
     def __str__(self) -> str:
         """Return "sync policy: naive → group"."""
         turns = [

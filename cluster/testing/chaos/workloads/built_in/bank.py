@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 from random import Random
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from cluster.testing.chaos.workloads.base import Routine
 from cluster.testing.chaos.workloads.requests import Batch
@@ -23,10 +23,12 @@ class Bank(StoreWorkload):
     needs_one_group = True
     needs_few_keys = True
 
+    @override
     def pick(self, rng: Random) -> int:
         """There is one bank."""
         return 0
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Move some money, if both accounts have not changed since they were read."""
         stored = yield from self._parts(0)
@@ -39,6 +41,7 @@ class Bank(StoreWorkload):
         ]
         return (yield from self._write("transfer", 0, (source, target, amount), ask(Batch(moves))))
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         stored = yield from self._parts(0)
         return tuple(int(stored.get(one, BALANCE)) for one in range(self.options.keys)), None

@@ -1,6 +1,7 @@
 """The workload cas."""
 
 from random import Random
+from typing import override
 
 from cluster.testing.chaos.workloads.base import Routine
 from cluster.testing.chaos.workloads.built_in.register import Register
@@ -16,6 +17,7 @@ class CompareAndSet(Register):
     requests = "compare-and-set and reads of single keys"
     promise = f"{Register.promise} A compare-and-set is refused only if the key has another value."
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Read a register, and replace that value."""
         which, number = self._skewed(rng), next(self._numbers)

@@ -1,6 +1,7 @@
 """The workload counter."""
 
 from random import Random
+from typing import override
 
 from cluster.client.types import GetResult
 from cluster.testing.chaos.workloads.base import Routine
@@ -16,11 +17,13 @@ class Counter(StoreWorkload):
     promise = "No write is applied twice."
     apis = ("raftdeck", "etcd")
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Add 1."""
         which, value = self._skewed(rng), self._value(next(self._numbers))
         return (yield from self._write("add", which, 1, ask(Put(self._key(which), value))))
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         least = self._added[which]
         found: GetResult = yield Get(self._key(which))

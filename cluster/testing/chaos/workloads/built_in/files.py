@@ -3,6 +3,7 @@
 from collections.abc import Hashable
 from pathlib import Path
 from random import Random
+from typing import override
 
 from cluster.emulator.load.workload import read_input, standard_library
 from cluster.testing.chaos.workloads.base import Routine
@@ -24,6 +25,7 @@ class Files(Register):
         source = read_input(Path(options.input)) if options.input else standard_library()
         self._items = source.rounds()
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Write the next file, with its name."""
         value = b"\n".join(next(self._items))
@@ -32,5 +34,6 @@ class Files(Register):
             yield from self._write("write", which, digest(value), ask(Put(self._key(which), value)))
         )
 
+    @override
     def _name(self, value: bytes) -> Hashable:
         return digest(value)

@@ -2,6 +2,7 @@
 
 from collections.abc import Hashable, Mapping
 from random import Random
+from typing import override
 
 from cluster.testing.chaos.workloads.base import Routine
 from cluster.testing.chaos.workloads.requests import Batch
@@ -19,10 +20,12 @@ class ListAppend(StoreWorkload):
     needs_one_group = True
     needs_few_keys = True
 
+    @override
     def pick(self, rng: Random) -> int:
         """Choose the lists that grow now."""
         return self._newest
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Read both lists, and commit if they have not changed. The transaction is that commit."""
         number, grown = next(self._numbers), self._skewed(rng)
@@ -36,10 +39,12 @@ class ListAppend(StoreWorkload):
         steps = (_list_read(which, seen, stored), ("append", f"{which}.{grown}", number))
         return (yield from self._write("txn", which, steps, ask(Batch(commit))))
 
+    @override
     def _begin_read(self, which: int, name: str | None) -> int:
         steps = tuple(("r", f"{which}.{one}", None) for one in range(self.options.keys))
         return self._recorder.invoke("txn", which, steps, name=name)
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         stored = yield from self._parts(which)
         return tuple(_list_read(which, one, stored) for one in range(self.options.keys)), None

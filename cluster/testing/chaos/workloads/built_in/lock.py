@@ -2,7 +2,7 @@
 
 import contextlib
 from random import Random
-from typing import Final
+from typing import Final, override
 
 from cluster.client.types import ClientError
 from cluster.testing.chaos.workloads.base import Pause, Routine
@@ -27,6 +27,7 @@ class Locked(Register):
     apis = ("raftdeck",)
     needs_one_group = True
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Take a lock, read its counter, perhaps pause, and write: once without fencing, once with it."""
         which = self._skewed(rng)

@@ -1,6 +1,7 @@
 """The workload log."""
 
 from random import Random
+from typing import override
 
 from cluster.client.types import ClientError
 from cluster.testing.chaos.workloads.base import Exchange, Routine
@@ -18,9 +19,11 @@ class Records(StoreWorkload):
     asks_each_node = False
     _is_reading = False
 
+    @override
     def _open(self) -> Exchange:
         yield CreateLog(self.options.prefix.decode().strip("/"), 6)
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Append one record. Through Kafka's API, it has a transaction of its own."""
         key, number = rng.randrange(GENERATION), next(self._numbers)
@@ -33,10 +36,12 @@ class Records(StoreWorkload):
             return False
         return True
 
+    @override
     def pick(self, rng: Random) -> int:
         """Choose the consumer."""
         return 1
 
+    @override
     def read(self, which: int, name: str | None = None) -> Routine[bool]:
         """Read, unless another client is using the consumer. The history needs its records in order."""
         if self._is_reading:
@@ -46,5 +51,6 @@ class Records(StoreWorkload):
         self._is_reading = False
         return is_answered
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         return (yield Poll() if which else ReadLog()), None

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from random import Random
+from typing import override
 
 from cluster.testing.chaos.workloads.base import Exchange, Routine
 from cluster.testing.chaos.workloads.built_in.bank import BALANCE, Bank
@@ -20,9 +21,11 @@ class PercolatorBank(Bank):
     needs_one_group = False
     asks_each_node = False
 
+    @override
     def _open(self) -> Exchange:
         yield OpenPercolator()
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Move 1, unless the account is empty."""
         source, target = rng.sample(range(self.options.keys), 2)
@@ -49,6 +52,7 @@ class PercolatorBank(Bank):
             balances.append(int(value or BALANCE))
         return tuple(balances)
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         balances = yield from self._balances(range(self.options.keys))
         yield Commit({})

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Hashable
 from random import Random
-from typing import ClassVar
+from typing import ClassVar, override
 
 from cluster.client.types import GetResult
 from cluster.testing.chaos.workloads.base import Routine
@@ -19,12 +19,14 @@ class Register(StoreWorkload):
     apis: ClassVar[Collection[str]] = ("raftdeck", "etcd")
     _overwrites = True
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Write a new number."""
         which, number = self._skewed(rng), next(self._numbers)
         key, value = self._key(which), self._value(number)
         return (yield from self._write("write", which, number, ask(Put(key, value))))
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         found: GetResult = yield Get(self._key(which))
         return None if found.item is None else self._name(found.item.value), found.revision

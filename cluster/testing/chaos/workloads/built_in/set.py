@@ -1,7 +1,7 @@
 """The workload set."""
 
 from random import Random
-from typing import Final
+from typing import Final, override
 
 from cluster.testing.chaos.workloads.base import Routine
 from cluster.testing.chaos.workloads.requests import Put
@@ -20,10 +20,12 @@ class GrowingSet(StoreWorkload):
     apis = ("raftdeck", "etcd")
     needs_one_group = True
 
+    @override
     def pick(self, rng: Random) -> int:
         """Choose the set that grows now."""
         return self._newest
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Add a new element."""
         number = next(self._numbers)
@@ -31,6 +33,7 @@ class GrowingSet(StoreWorkload):
         key, value = self._key(which, number), self._value(number)[:_SET_BYTES_MAX]
         return (yield from self._write("add", which, number, ask(Put(key, value))))
 
+    @override
     def _look(self, which: int) -> Routine[Seen]:
         least = self._added[which]
         elements = yield from self._parts(which)

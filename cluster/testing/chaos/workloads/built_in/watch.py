@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Hashable
 from random import Random
-from typing import Final
+from typing import Final, override
 
 from cluster.client.types import ClientError, prefix_end
 from cluster.testing.chaos.workloads.base import Routine
@@ -36,6 +36,7 @@ class Watched(Register):
         self._following = [1] * options.keys
         """The next revision of each watcher."""
 
+    @override
     def change(self, rng: Random) -> Routine[bool]:
         """Put one key, and put or delete another one. Sometimes compact, or set a watcher back."""
         number = next(self._numbers)
@@ -52,6 +53,7 @@ class Watched(Register):
         ]
         return (yield from self._write("write", 0, changes, ask(model.Txn(then=steps))))
 
+    @override
     def read(self, which: int, name: str | None = None) -> Routine[bool]:
         """Let a watcher get its next events."""
         first = max(1, self._following[which])

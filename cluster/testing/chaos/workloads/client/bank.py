@@ -1,7 +1,7 @@
 """The workload bank, for a user's client. Its `setup` creates the accounts, and the first reads show them."""
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.external.maelstrom.services import Body
 from cluster.testing.chaos.workloads.base import Client, Exchange, Pause, Routine
@@ -50,16 +50,19 @@ class Bank(ClientWorkload):
         self._has_final_balances = False
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return "transfer", "read"
 
+    @override
     def set_up(self, client: Client) -> Exchange:
         """Count the accounts. Only the node that created them is certain to have them all."""
         if self._bounds is None:
             balances = outcome_of(_read(), (yield from self._call(client, _read()))).value
             self._accounts = max(self._accounts, len(balances or ()))
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         rng = client.rng
@@ -73,6 +76,7 @@ class Bank(ClientWorkload):
         if not outcome.is_definite:
             self._bounds.move(source, target, amount, is_certain=outcome.error is None)
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """See `MessageWorkload.look`."""
         balances = (yield from self._ask(reader, _read())).value
@@ -80,6 +84,7 @@ class Bank(ClientWorkload):
             self._bounds, self._accounts = Bounds(balances), len(balances)
             self._amount_max = max(1, sum(balances) // len(balances) // 2)
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Read until any client has balances that fit the transfers, or until the answers stop changing."""
         seen: set[tuple[Any, ...]] = set()
@@ -103,6 +108,7 @@ class Bank(ClientWorkload):
         self._has_final_balances |= self._bounds is not None and self._bounds.allow(balances)
         return tuple(balances)
 
+    @override
     def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
         outcome = super()._answer(client, request, reply)
         if request.is_read and outcome.error is None and client.node not in self._informed:

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.external.maelstrom.services import Body, ErrorCode
 from cluster.testing.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Routine
@@ -106,15 +106,18 @@ class Locks(ClientWorkload):
         """The owners whose lock ends with their session, until they release it."""
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return "acquire", "release"
 
+    @override
     def rests(self, client: Client) -> bool:
         """See `Workload.rests`."""
         lock = self._held_by(client)
         return lock is not None and lock.refused_s < max(lock.due_s, self.now() - _FRESH_S)
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if self.rests(client):
@@ -129,10 +132,12 @@ class Locks(ClientWorkload):
         else:
             yield from self._compete(client, self._choice(client))
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Ask for a lock that is held. All other clients of the node may be holders, or wait for an answer."""
         yield from self._challenge(reader, reader.rng.choice(self._held() or self._locks))
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Ask once more for each lock that is held. A holder with a session shows that it has kept its lock."""
         if (own := self._held_by(client)) is not None and own.owner in self._in_session:
@@ -143,6 +148,7 @@ class Locks(ClientWorkload):
                 if (yield from self._challenge(client, lock)) is not None:
                     break
 
+    @override
     def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
         """A new error may be the first sign of a failover, so the holders wait for another refusal."""
         outcome = super()._answer(client, request, reply)

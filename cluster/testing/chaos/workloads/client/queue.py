@@ -9,7 +9,7 @@ makes the verdict unknown. It is a failure only if the user has declared `redeli
 
 import math
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.external.maelstrom.services import ErrorCode
 from cluster.testing.chaos.workloads.base import Client, Exchange, Pause, Routine
@@ -56,20 +56,24 @@ class Queue(ClientWorkload):
         """When a consumer may last have got a value of the probe."""
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return "enqueue", "dequeue"
 
     @property
+    @override
     def reads(self) -> Sequence[str]:
         """See `Workload.reads`. An empty answer does not show that the server takes writes."""
         return "dequeue", "ack"
 
     @property
+    @override
     def final_wait_s(self) -> float:
         """See `Workload.final_wait_s`: one redelivery to empty the queue, and the probe."""
         return self._wait_s + self._probe_s
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if len(self._missing) >= _BACKLOG_MIN and client.rng.random() < _DEQUEUE_SHARE:
@@ -77,6 +81,7 @@ class Queue(ClientWorkload):
         else:
             yield from self.look(client)
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Enqueue. This client is not asked at the end, so it must not get hold of prefetched values."""
         value = next(self._numbers)
@@ -84,6 +89,7 @@ class Queue(ClientWorkload):
         if outcome.error is None and value not in self._out:
             self._missing.add(value)
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Dequeue until all values are out, or no new one has come for the time of a redelivery.
 
@@ -105,6 +111,7 @@ class Queue(ClientWorkload):
                 yield from self._probe(client)
             yield Pause(_IDLE_S)
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`."""
         if self._is_redelivered:

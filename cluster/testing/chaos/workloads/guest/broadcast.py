@@ -1,5 +1,7 @@
 """The workload broadcast."""
 
+from typing import override
+
 from cluster.testing.chaos.workloads.base import Client, Exchange, SetUpError
 from cluster.testing.chaos.workloads.guest.g_set import GSet
 from cluster.testing.chaos.workloads.messages import Request, array, outcome_of
@@ -14,6 +16,7 @@ class Broadcast(GSet):
     _change = ("broadcast", "message")
     _read = ("messages", array)
 
+    @override
     def set_up(self, client: Client) -> Exchange:
         """See `Workload.set_up`."""
         topology = neighbours(self.options.topology, self.options.nodes)

@@ -1,6 +1,7 @@
 """The workload g-counter."""
 
 from collections.abc import Iterator
+from typing import override
 
 from cluster.testing.chaos.workloads.base import Client, Routine
 from cluster.testing.chaos.workloads.messages import Outcome, Request, whole_number
@@ -20,6 +21,7 @@ class GCounter(Converging):
     """The sums of the negative and of the positive deltas that have been sent."""
     _ahead: Finding | None = None
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`. By the end, adds of unknown outcome hide a small excess that an early read shows."""
         yield from super().judge_final()
@@ -34,6 +36,7 @@ class GCounter(Converging):
                 "no read ahead", Verdict.PASS, "no read was ahead of the adds", notes=[note]
             )
 
+    @override
     def _ask(self, client: Client, request: Request) -> Routine[Outcome]:
         delta = request.body.get("delta", 0)
         self._lowest += min(0, delta)
@@ -51,5 +54,6 @@ class GCounter(Converging):
             )
         return outcome
 
+    @override
     def _argument(self, client: Client) -> int:
         return client.rng.randint(0, 4)

@@ -1,5 +1,7 @@
 """The workload g-set."""
 
+from typing import override
+
 from cluster.testing.chaos.workloads.base import Client
 from cluster.testing.chaos.workloads.messages import array
 from cluster.testing.chaos.workloads.simple import Converging
@@ -14,5 +16,6 @@ class GSet(Converging):
     _change = ("add", "element")
     _read = ("value", array)
 
+    @override
     def _argument(self, client: Client) -> int:
         return next(self._numbers)

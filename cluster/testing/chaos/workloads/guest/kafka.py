@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.testing.chaos.workloads.base import Client, Exchange, Routine
 from cluster.testing.chaos.workloads.keys import Keys, unread_keys
@@ -70,6 +70,7 @@ class Kafka(MessageWorkload):
         self._unlisted: set[str] = set()
         """The keys with an acknowledged commit that no final request has listed."""
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`. A poll that returns records is followed by their commit."""
         if not client.offsets or not client.rng.randrange(_ASSIGN_EVERY):
@@ -80,15 +81,18 @@ class Kafka(MessageWorkload):
             yield from self._commit(client, last)
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return "send", "poll", "commit_offsets", "list_committed_offsets"
 
     @property
+    @override
     def reads(self) -> Collection[str]:
         """See `Workload.reads`. A commit changes no log."""
         return ("commit_offsets",)
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Poll one key from its beginning."""
         yield from self._poll(reader, {str(self._keys.recent(reader.rng)): 0})
@@ -150,6 +154,7 @@ class Kafka(MessageWorkload):
         offsets.update({key: end + 1 for key, end in last.items()})
         return last
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Read the records, and then the committed offsets."""
         if (yield from self._poll_finally(client)):
@@ -186,6 +191,7 @@ class Kafka(MessageWorkload):
                     return False
         return True
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. The judge is content with a poll from before the last fault."""
         if self._unread or not self._unlisted:

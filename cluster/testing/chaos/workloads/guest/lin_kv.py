@@ -6,7 +6,7 @@ answer like any other, so a node that has forgotten a key is caught.
 
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, override
 
 from cluster.external.maelstrom.services import Body, ErrorCode
 from cluster.testing.chaos.workloads.base import Client, Exchange, Routine
@@ -64,11 +64,13 @@ class LinKv(MessageWorkload):
             self.sessions = Sessions(len(self.clients), options.nodes, super()._call)
 
     @property
+    @override
     def timeout_s(self) -> float:
         """See `MessageWorkload.timeout_s`: a second, or ten times the latency."""
         options = self.options
         return options.timeout_s or max(1.0, 10 * options.latency_ms / 1000) + 4 * options.answer_s
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if self.sessions is not None and client.rng.random() < _REPEATED_SHARE:
@@ -94,25 +96,30 @@ class LinKv(MessageWorkload):
                 self._keys.retire(key)
 
     @property
+    @override
     def kinds(self) -> Sequence[str]:
         """See `Workload.kinds`."""
         return "read", "write", "cas"
 
     @property
+    @override
     def forbids_stale_reads(self) -> bool:
         """See `MessageWorkload.forbids_stale_reads`."""
         return True
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Read the key that changed last, which a node that is cut off cannot know. Sometimes read another."""
         is_newest = self._changed is not None and reader.rng.randrange(4)
         key = (self._changed or 0) if is_newest else self._keys.recent(reader.rng)
         yield from self._ask(reader, _read(key))
 
+    @override
     def spare_written(self) -> None:
         """See `Workload.spare_written`."""
         self._keys.retire_all()
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Read every key that has had a value, until a read fails."""
         if self.sessions is not None:
@@ -122,16 +129,19 @@ class LinKv(MessageWorkload):
                 return
             self._read_back.read(key)
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`."""
         return self._read_back.unconfirmed()
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload.judge_final`."""
         yield from super().judge_final()
         if self.sessions is not None:
             yield from self.sessions.judge()
 
+    @override
     def _call(self, client: Client, request: Request) -> Routine[Body | None]:
         if self.sessions is None or request.is_read:
             return super()._call(client, request)
@@ -154,6 +164,7 @@ class LinKv(MessageWorkload):
         old = 0 if not seen else seen[-1] if rng.randrange(4) else seen[0]
         return Request({"type": kind, "key": key, "from": old, "to": value}, [old, value], key)
 
+    @override
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         outcome = outcome_of(request, reply)
         code = reply["code"] if reply and outcome.is_definite else None

@@ -4,7 +4,7 @@ import json
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.testing.chaos.workloads.base import Client, Exchange
 from cluster.testing.chaos.workloads.keys import Keys, ReadBack
@@ -38,6 +38,7 @@ class RwRegister(MessageWorkload):
         self._replaced: set[tuple[int, int]] = set()
         """The others, as key and value. Weak levels may order the writes of different nodes in any way."""
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         rng = client.rng
@@ -60,15 +61,18 @@ class RwRegister(MessageWorkload):
                 self._replace(client.node, key, older[key], value)
 
     @property
+    @override
     def forbids_stale_reads(self) -> bool:
         """See `MessageWorkload.forbids_stale_reads`."""
         return self.options.consistency is Consistency.STRICT
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Read the key that changed last."""
         request = self._request([["r", self._changed, None]])
         yield from self._ask(reader, replace(request, is_read=True))
 
+    @override
     def spare_written(self) -> None:
         """See `Workload.spare_written`."""
         self._keys.retire_all()
@@ -77,6 +81,7 @@ class RwRegister(MessageWorkload):
         self._replaced.update((key, old) for old in older)
         self._latest[node, key] = self._latest.get((node, key), frozenset()) - older | {value}
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Read every key that was written, until a transaction fails."""
         for keys in self._read_back.batches(client.node, self.options.max_txn_length):
@@ -89,6 +94,7 @@ class RwRegister(MessageWorkload):
                 if not (self.has_restarts and (key, freeze(value)) in self._replaced):
                     self._read_back.read(key, *self._shown(value))
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`."""
         return self._read_back.unconfirmed()

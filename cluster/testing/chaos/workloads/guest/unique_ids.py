@@ -1,5 +1,7 @@
 """The workload unique-ids."""
 
+from typing import override
+
 from cluster.testing.chaos.workloads.base import Client
 from cluster.testing.chaos.workloads.messages import Request
 from cluster.testing.chaos.workloads.simple import Answering
@@ -14,9 +16,11 @@ class UniqueIds(Answering):
     _final_requests = 10
     """A counter that starts again may first repeat ids whose replies were lost."""
 
+    @override
     def _request(self, client: Client) -> Request:
         return Request({"type": "generate"}, result="id")
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. One node is enough, since it may be the leader of the others."""
         return "" if self._answered else "no node returned an id"

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Hashable, Mapping, MutableMapping, MutableSequence, MutableSet, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.testing.chaos.workloads.own.file import WorkloadFile
 from cluster.testing.check.formats.values import exact, freeze, thaw
@@ -89,9 +89,11 @@ class _State:
     def __post_init__(self) -> None:
         object.__setattr__(self, "_hash", hash(self.attributes))
 
+    @override
     def __hash__(self) -> int:
         return self._hash
 
+    @override
     def __eq__(self, other: object) -> bool:
         return self is other or (isinstance(other, _State) and self.attributes == other.attributes)
 
@@ -138,28 +140,33 @@ class _OwnModel(Model):
         self._apply = lru_cache(_STEPS_KEPT)(self._checked)
 
     @classmethod
+    @override
     def translate(cls, operation: Operation) -> Action | None:
         """See `Model.translate`."""
         answer = exact(operation.result) if operation.status is Status.OK else _UNANSWERED
         return operation.f, exact(fields_of(operation)), answer
 
+    @override
     def step(self, state: State, action: Action) -> State:
         """See `Model.step`."""
         after, answer = self._apply(state, *action[:2])
         return after if action[2] is _UNANSWERED or action[2] == answer else ILLEGAL
 
     @staticmethod
+    @override
     def is_read(action: Action) -> bool:
         """See `Model.is_read`. Nothing is known of a user's methods."""
         del action
         return False
 
+    @override
     def show(self, state: State) -> str:
         """See `Model.show`."""
         assert isinstance(state, _State)
         with self.file.running("the repr of an attribute of Model"):
             return ", ".join(f"{k}={shown(v)}" for k, v in _attributes(state.instance).items())
 
+    @override
     def objection(self, state: State, action: Action) -> str:
         """See `Model.objection`."""
         return f"Model answers {shown(self._apply(state, *action[:2])[1])} with {self.show(state)}"

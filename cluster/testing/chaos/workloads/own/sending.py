@@ -12,7 +12,7 @@ from functools import lru_cache
 from itertools import count
 from pathlib import Path
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from cluster.external.maelstrom.services import Body
 from cluster.testing.chaos.workloads.base import Client, EndlessError, Exchange, Routine
@@ -127,26 +127,31 @@ class OwnWorkload(MessageWorkload):
         """The clients whose `final` has sent a change."""
         self._has_unique_finals = False
 
+    @override
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         yield from self._take_turn(client)
 
     @property
+    @override
     def reads(self) -> Collection[str]:
         """See `Workload.reads`."""
         return self.read_types
 
     @property
+    @override
     def last_writers(self) -> list[Client]:
         """See `Workload.last_writers`. A judge may rely on the number of clients that write."""
         return self.clients[: self.options.concurrency]
 
     @property
+    @override
     def forbids_stale_reads(self) -> bool:
         """See `MessageWorkload`. Only the file knows, so this assumes it."""
         return True
 
     @property
+    @override
     def why_no_readers(self) -> str:
         """See `MessageWorkload`. A judge may rely on who sends what, and a `get` may take an item."""
         if self._parts.judge is None or self._parts.read_only_types is not None:
@@ -154,11 +159,13 @@ class OwnWorkload(MessageWorkload):
         name = Path(self.file.path).name
         return f'{name} has a function judge(), but does not name its reads, as in: read_only_types = ["read"]'
 
+    @override
     def look(self, reader: Client) -> Exchange:
         """Repeat a recent read that the file has yielded twice. Any other may have a number that must be unique."""
         if self._repeated and not self.why_no_readers:
             yield from self._send(reader, reader.rng.choice(self._repeated))
 
+    @override
     def final(self, client: Client) -> Exchange:
         """Go through `final`, with a few tries for each request. Without it, send further requests."""
         if self._parts.final is None:
@@ -213,10 +220,12 @@ class OwnWorkload(MessageWorkload):
         self._has_unique_finals = True
         return self._unique()
 
+    @override
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. One node is enough, since it may be the leader of the others."""
         return "" if self._answered else "no node answered the last requests"
 
+    @override
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`. The file's judge cannot tell which nodes were silent, so this names them."""
         if not self._answered or not self.writes:
@@ -257,6 +266,7 @@ class OwnWorkload(MessageWorkload):
             return WorkloadReply("ok", outcome.value, None)
         return WorkloadReply("failed" if outcome.is_definite else "unknown", None, outcome.error)
 
+    @override
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         """The answer is the field `value`. If the reply has other fields, it is all of them."""
         if reply is not None and reply.get("type") == f"{request.body['type']}_ok":
@@ -265,6 +275,7 @@ class OwnWorkload(MessageWorkload):
             reply = {"type": reply["type"], VALUE: value}
         return super()._outcome(request, reply)
 
+    @override
     def _is_write(self, request: Body) -> bool:
         return request["type"] not in READS and request["type"] not in self.read_types
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, override
 
 from cluster.client.api import Client
 from cluster.common.exits import CommandError
@@ -52,10 +52,12 @@ class DemoInspector(BuiltInInspector):
     _lives: dict[int, dict[tuple[int, int], WalSnapshot]] = field(default_factory=dict, init=False)
     """By node, the last counters of each of its processes. They begin at 0 after a restart."""
 
+    @override
     def first_frame(self) -> ClusterFrame:
         """Do not wait for all nodes: a person may have stopped some since the cluster was ready."""
         return self.cluster.frame()
 
+    @override
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """Keep the counters of each node's log, and bound the samples."""
         self.waves.see(frame)
@@ -68,10 +70,12 @@ class DemoInspector(BuiltInInspector):
             if (own := part.snapshot) is not None:
                 self._lives.setdefault(part.node, {})[own.pid, own.incarnation] = own.wal
 
+    @override
     def explain(self, error: CommandError) -> list[str]:
         """End the demo with the error, because the replicas cannot be read back."""
         raise error
 
+    @override
     def check(self, recovery: Verdict) -> None:
         """See `Inspector`."""
         self.tell("reading everything back, through the leader and from every replica")

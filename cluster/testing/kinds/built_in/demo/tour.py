@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -134,6 +134,7 @@ class TourPlayer(Player):
         self._acted_at: list[float] = []
         """For each event, the monotonic time at which its command returned."""
 
+    @override
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play a step, and report its effect. Raises `CommandError`."""
         self._began_s = self.now()
@@ -180,6 +181,7 @@ class TourPlayer(Player):
             effect=batching_change(before, after, event.nodes[0]) if watch_s else "",
         )
 
+    @override
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
         if self._countdown is None:
             yield from super()._wait_until_due(at, number)
@@ -191,21 +193,26 @@ class TourPlayer(Player):
         self._countdown(caption, at - (steps[number - 2].at if number > 1 else 0))
         yield
 
+    @override
     def _default_duration(self, verb: Action, step: Step) -> Options:
         if _slows_disk(step):
             return {"for_ms": _SLOW_DISK_MS}
         return {}  # a presenter may pause for any time, and the cluster ends with the demo
 
+    @override
     def _give_up(self, step: Step, error: CommandError) -> None:
         raise error
 
+    @override
     def _announce(self, text: str) -> None:
         self.evidence.story.append((round(self.now(), 3), text))
         self.tell(text)
 
+    @override
     def _end(self, steps: list[Step]) -> None:
         """Record nothing: the tour also goes on after a step that failed. See `check_steps`."""
 
+    @override
     def _report(self, fault: Fault, result: ActionResult) -> None:
         self._acted_at.append(time.monotonic())  # earlier writes may have reached the old leader
         kind, names = fault.verb.name, self.evidence.names.join(result.nodes)
@@ -214,6 +221,7 @@ class TourPlayer(Player):
         proof = self._proof(kind, result) if kind in _STATES else ""
         self.faults.append(TourEvent(kind, names, result.nodes, self._began_s, proof, None))
 
+    @override
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
         """Also record the time to this write, for this step and for one that had stopped all writes."""
         last, steps = len(self.faults) - 1, self.evidence.scenario.step

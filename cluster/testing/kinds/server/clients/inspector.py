@@ -1,6 +1,7 @@
 """The test of a real server through a user's client."""
 
 from functools import cached_property
+from typing import override
 
 import msgspec
 
@@ -21,6 +22,7 @@ class ClientInspector(ServerInspector):
 
     _transport: ClientTransport | None = None
 
+    @override
     def connect(self) -> Transport:
         """See `Inspector`."""
         client = client_of(self.cluster.run_dir)
@@ -30,6 +32,7 @@ class ClientInspector(ServerInspector):
         self.resources.enter_context(self._transport).set_up()
         return self._transport
 
+    @override
     def player(self) -> Player:
         """See `Inspector`. Faults would prove nothing about a server that the client cannot write to."""
         player = super().player()
@@ -41,6 +44,7 @@ class ClientInspector(ServerInspector):
                 )
         return player
 
+    @override
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """See `Inspector`. The supervisor puts the figures of the clients into its frames."""
         super().see(cluster, frame)

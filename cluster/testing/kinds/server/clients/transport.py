@@ -3,7 +3,7 @@
 import contextlib
 import time
 from collections import Counter
-from typing import Any, Final
+from typing import Any, Final, override
 
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.emulator.local import LocalCluster
@@ -70,12 +70,14 @@ class ClientTransport(Transport):
             self._give_up(problem)
         connection.aim(self._inits[self.nodes[0]])
 
+    @override
     def prepare(self, client: Client) -> None:
         """See `Transport`. The client's first request meets any error again, and reports it."""
         if not (self.problem or self._is_cancelled):
             with contextlib.suppress(ConnectionError, ClientMistakeError):
                 self._connection(client.name, client.node).open(self._timeout_s)
 
+    @override
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         assert isinstance(request, Sent)
@@ -115,12 +117,14 @@ class ClientTransport(Transport):
             notes.append("the client has no `commit_offsets`, so committed offsets were not tested")
         return notes
 
+    @override
     def cancel(self) -> None:
         """See `Transport`."""
         self._is_cancelled = True
         for connection in list(self._connections.values()):
             connection.interrupt()
 
+    @override
     def close(self) -> None:
         """End the processes."""
         close_all(self._connections.values())

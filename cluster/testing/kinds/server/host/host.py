@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, override
 
 import msgspec
 
@@ -169,6 +169,7 @@ class Host(Wrapper):
             await asyncio.wait_for(self._news.wait(), LOOK_S)
         self._news.clear()
 
+    @override
     def _signalled(self, number: int, _frame: object = None) -> None:
         super()._signalled(number)
         self._news.set()
@@ -229,6 +230,7 @@ class Host(Wrapper):
         self._proxy.verbs["rules"]({}, now)  # it reads the NICs and regions too
         return self._disk.tune(args, now)
 
+    @override
     def _snapshot(self, now: int) -> NodeSnapshot:
         reading = self._health.status(now)
         assert reading.server is not None

@@ -6,7 +6,7 @@ ends as if it were complete.
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
+from typing import Any, override
 
 from cluster.common.files.endpoints import HOST
 from cluster.external.proxy.listener import Connection, Receiver, reset
@@ -24,6 +24,7 @@ class Relay(asyncio.Protocol):
         self.server: Any = None
         self._open_directions = 2
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Connect to the server. The caller's bytes wait at the listener meanwhile."""
         self.caller = transport
@@ -37,12 +38,14 @@ class Relay(asyncio.Protocol):
         except OSError:
             reset(self.caller)
 
+    @override
     def data_received(self, data: bytes) -> None:
         """Pass bytes to the server."""
         if not self.server.is_closing():
             self.server.write(data)
             self._hear(self.caller)
 
+    @override
     def eof_received(self) -> bool:
         """Pass a half close to the server."""
         self.end_towards(self.server)
@@ -60,6 +63,7 @@ class Relay(asyncio.Protocol):
         except OSError:  # it was reset
             reset(self.caller)
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         """Pass a reset to the server."""
         if self.server is None:
@@ -67,10 +71,12 @@ class Relay(asyncio.Protocol):
         elif not self.server.is_closing():
             reset(self.server)
 
+    @override
     def pause_writing(self) -> None:
         """Stop reading from the server, because the caller is behind."""
         self.server.pause_reading()
 
+    @override
     def resume_writing(self) -> None:
         """Read from the server again."""
         self.server.resume_reading()
@@ -82,27 +88,33 @@ class _ServerSide(Receiver):
         self._relay, self._caller = relay, relay.caller
         self._has_ended = False
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._relay.server = transport
         self._caller.resume_reading()
 
+    @override
     def buffer_updated(self, nbytes: int) -> None:
         self._caller.write(self.buffer[:nbytes].tobytes())
 
+    @override
     def eof_received(self) -> bool:
         if not self._has_ended:  # asyncio reports it again after `resume_reading`
             self._has_ended = True
             self._relay.end_towards(self._caller)
         return True
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         if self._has_ended:  # the server's last words may still wait at the listener
             self._caller.close()
         else:
             reset(self._caller)
 
+    @override
     def pause_writing(self) -> None:
         self._caller.pause_reading()
 
+    @override
     def resume_writing(self) -> None:
         self._caller.resume_reading()

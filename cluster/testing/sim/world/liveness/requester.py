@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from itertools import count
-from typing import Final
+from typing import Final, override
 
 from cluster.client.core import group_of
 from cluster.client.types import LINEARIZABLE
@@ -28,6 +28,7 @@ class Requester(Caller):
         self.value_bytes = 0
         """If set, each `start` writes values of this size to new keys."""
 
+    @override
     def start(self) -> None:
         """See `Caller`."""
         groups = self._world.plan.groups
@@ -37,11 +38,13 @@ class Requester(Caller):
             )
             self._put(next(key for key in keys if group_of(key, groups) == group))
 
+    @override
     def finish(self, members: Sequence[NodeId]) -> None:
         """See `Caller`."""
         self.learn(members)
 
     @property
+    @override
     def done(self) -> bool:
         """See `Caller`."""
         return not self.awaited
@@ -55,6 +58,7 @@ class Requester(Caller):
         self.awaited[key] = f"a read of group {group_of(key, self._world.plan.groups)}"
         self._read(Op(self.number, "get", 0, key, {}), LINEARIZABLE, _DEADLINE_NS)
 
+    @override
     def _ended(self, op: Op) -> None:
         if op.status != "ok":
             self._heap.after(_RETRY_NS, self._put if op.kind == "put" else self._get, op.key)
