@@ -144,8 +144,9 @@ class NodeSettings:
     keeps_timers: bool = False
     """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware and `etcd`."""
     slow: bool = _setting(
-        False, "Run at a pace that people can follow: messages take 0.5 s, timers are 20 times as long, and only timers start elections.",
-    )  # fmt: skip
+        False,
+        "Run at a pace that people can follow: messages take 0.5 s, timers are 20 times as long, and only timers start elections.",
+    )
     hold: bool = _setting(False, "Begin with `net hold all`, before the first election.")
     pre_vote: bool = _setting(
         True,
@@ -158,12 +159,15 @@ class NodeSettings:
     wal: SyncPolicy = field(default_factory=SyncPolicy)
     """How each node writes and syncs its log."""
     compression: str = _setting(
-        "none", "Compression of new batches. Old batches stay as they are.",
+        "none",
+        "Compression of new batches. Old batches stay as they are.",
         choices=tuple(CODECS),
-    )  # fmt: skip
+    )
     retain_bytes: int = _setting(
-        0, "Keep this many bytes of log before the snapshots, for all groups of a node together. 0: up to one segment.", "BYTES"
-    )  # fmt: skip
+        0,
+        "Keep this many bytes of log before the snapshots, for all groups of a node together. 0: up to one segment.",
+        "BYTES",
+    )
     preferred_leader: int = _setting(
         0,
         "Node that leads whenever it is ready. After `node lead`, and in partitions of logs, it waits until the cluster is idle. 0: no preference.",
@@ -175,17 +179,23 @@ class NodeSettings:
         "S",
     )
     tcp_port: int = _setting(
-        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.", "PORT"
-    )  # fmt: skip
+        0,
+        "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.",
+        "PORT",
+    )
     open_to: str = _setting(
-        OWNER, "Who may use the cluster's ports besides you and root: names or ids of users, separated by commas, or `all`. `owner`: nobody else.", "USERS",
-    )  # fmt: skip
+        OWNER,
+        "Who may use the cluster's ports besides you and root: names or ids of users, separated by commas, or `all`. `owner`: nobody else.",
+        "USERS",
+    )
     engine: str = _setting(
         "memory", "Where a node keeps the keys (docs/explanation/engines.md).", choices=ENGINES
     )
     history_bytes: int = _setting(
-        0, "Keep this much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
-    )  # fmt: skip
+        0,
+        "Keep this much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).",
+        "BYTES",
+    )
     etcd: bool = False
     """Whether the cluster serves etcd's API (`cluster.services.etcd`)."""
     etcd_port: int = _setting(
@@ -200,18 +210,23 @@ class NodeSettings:
         1, "With --kafka: the partitions of a topic that is created without a number.", "N"
     )
     kafka_dead_brokers: str = _setting(
-        "omitted", "With --kafka: whether Metadata omits dead, frozen and cut-off brokers, as Kafka does. `listed` hides a hang of librdkafka.",
+        "omitted",
+        "With --kafka: whether Metadata omits dead, frozen and cut-off brokers, as Kafka does. `listed` hides a hang of librdkafka.",
         choices=_DEAD_BROKERS,
-    )  # fmt: skip
+    )
     strict: bool = _setting(
-        True, "With --etcd or --kafka: enforce the real server's limits on the size of requests.",
-    )  # fmt: skip
+        True,
+        "With --etcd or --kafka: enforce the real server's limits on the size of requests.",
+    )
     realistic: bool = _setting(
-        True, "With --etcd or --kafka: use the real server's timers. Otherwise raftdeck's own short ones apply.",
-    )  # fmt: skip
+        True,
+        "With --etcd or --kafka: use the real server's timers. Otherwise raftdeck's own short ones apply.",
+    )
     failover_ms: int = _setting(
-        0, "With --etcd or --kafka: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.", "MS",
-    )  # fmt: skip
+        0,
+        "With --etcd or --kafka: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.",
+        "MS",
+    )
     archive: bool = False
     telemetry: bool = False
     """Whether the cluster has an archiver, and whether that also writes telemetry (`cluster.services.sql`)."""
@@ -220,9 +235,10 @@ class NodeSettings:
     (`wal.faults.power_loss`).
     """
     recovery: RecoveryMode = _setting(  # noqa: RUF009 - it returns a field
-        "default", "What a node does at its start if its log has a torn tail.",
+        "default",
+        "What a node does at its start if its log has a torn tail.",
         choices=RECOVERY_MODES,
-    )  # fmt: skip
+    )
     seed: int = 1
     guests: bool = False
     """Whether the nodes run a user's program. The program itself is never a setting."""
@@ -233,11 +249,21 @@ class NodeSettings:
     """The name of the real server that the nodes run. It is only a label: the recipe is never a setting."""
     kind_name: str = ""
     """The name of a kind of node that does not come with raftdeck (docs/contributing/add-a-kind.md)."""
-    disk: str = _setting("", "Each node's emulated disk: rate, operations and sync time, as in 10MB/s,500iops,2ms.", "DISK")  # fmt: skip
+    disk: str = _setting(
+        "",
+        "Each node's emulated disk: rate, operations and sync time, as in 10MB/s,500iops,2ms.",
+        "DISK",
+    )
     nic: str = _setting("", "Each node's emulated NIC, as in 2MB/s or 100Mbit/s.", "RATE")
     regions: str = _setting("", "Where the nodes are, as in us:2,eu:2,asia:1.", "REGIONS")
-    round_trips: str = _setting("", "Round trips between regions, as in us:eu=80ms. Those of us, us-west, eu and asia are known.", "TIMES")  # fmt: skip
-    client_region: str = _setting("", "Where the load and other clients are, if not in the first region.", "REGION")  # fmt: skip
+    round_trips: str = _setting(
+        "",
+        "Round trips between regions, as in us:eu=80ms. Those of us, us-west, eu and asia are known.",
+        "TIMES",
+    )
+    client_region: str = _setting(
+        "", "Where the load and other clients are, if not in the first region.", "REGION"
+    )
 
     @property
     def hardware(self) -> Hardware:

@@ -158,8 +158,12 @@ def child_environment(environment: Path = VENV) -> Dict[str, str]:
     """
     variables = dict(os.environ)
     for name in (
-        "PYTHONPATH", "PYTHONHOME", "PYTHONSTARTUP", "PYTHONDONTWRITEBYTECODE", "__PYVENV_LAUNCHER__",
-    ):  # fmt: skip
+        "PYTHONPATH",
+        "PYTHONHOME",
+        "PYTHONSTARTUP",
+        "PYTHONDONTWRITEBYTECODE",
+        "__PYVENV_LAUNCHER__",
+    ):
         variables.pop(name, None)
     variables["VIRTUAL_ENV"] = str(environment)
     variables["PATH"] = os.pathsep.join(

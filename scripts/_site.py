@@ -43,9 +43,15 @@ def build(root: Path, site: Path) -> bool:
     with tempfile.TemporaryDirectory(prefix="raftdeck-site-") as scratch:
         fresh = Path(scratch, "site")
         app = Sphinx(
-            root, None, fresh, Path(scratch, "trees"), "html", dict(SETTINGS),
-            status=None, warningiserror=True,
-        )  # fmt: skip
+            root,
+            None,
+            fresh,
+            Path(scratch, "trees"),
+            "html",
+            dict(SETTINGS),
+            status=None,
+            warningiserror=True,
+        )
         app.connect("source-read", _adapt)
         app.build()
         if app.statuscode:

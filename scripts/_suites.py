@@ -22,14 +22,36 @@ CHANGED_S = 300
 GUARD_S_MAX = 300
 """The campaigns among `GUARDS` leave out longer tests."""
 
-VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
-    "cluster/bench/test_harness.py", "cluster/client", "cluster/external/proxy", "cluster/emulator/supervisor", "cluster/external/switch",
-    "cluster/common", "cluster/external/workdir", "cluster/test_errors.py", "cluster/testing/kinds/built_in/test_demo_command.py", "cluster/services/common/test_gateway_process.py",
-    "cluster/operate/test_doctor.py", "cluster/testing/sim/test_adapter_errors.py", "cluster/testing/sim/test_adapters.py",
-    "cluster/testing/sim/test_parallel.py", "cluster/testing/sim/test_random_programs.py", "cluster/testing/sim/test_replay.py",
-    "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
-    "repo/test_public.py", "repo/test_setup.py", "wal/common", "wal/test_shutdown.py",
-))  # fmt: skip
+VERSION_DEPENDENT = tuple(
+    f"tests/{path}"
+    for path in (
+        "cluster/bench/test_harness.py",
+        "cluster/client",
+        "cluster/external/proxy",
+        "cluster/emulator/supervisor",
+        "cluster/external/switch",
+        "cluster/common",
+        "cluster/external/workdir",
+        "cluster/test_errors.py",
+        "cluster/testing/kinds/built_in/test_demo_command.py",
+        "cluster/services/common/test_gateway_process.py",
+        "cluster/operate/test_doctor.py",
+        "cluster/testing/sim/test_adapter_errors.py",
+        "cluster/testing/sim/test_adapters.py",
+        "cluster/testing/sim/test_parallel.py",
+        "cluster/testing/sim/test_random_programs.py",
+        "cluster/testing/sim/test_replay.py",
+        "dashboard/cli/test_main.py",
+        "dashboard/screen/test_app.py",
+        "dashboard/test_first_use.py",
+        "node/engines",
+        "node/system",
+        "repo/test_public.py",
+        "repo/test_setup.py",
+        "wal/common",
+        "wal/test_shutdown.py",
+    )
+)
 """The default tests that another Python repeats: forks, threads, asyncio, imports, adapters and compiled libraries."""
 
 GUARDS = ("extended", "crashes", "faults", "etcd", "kafka", "dlog", "walk", "servers", "pages")

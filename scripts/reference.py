@@ -171,9 +171,16 @@ def _options(action: Action) -> str:
 def knobs() -> str:
     """Return knobs.md with a new table. The rest of that page is written by hand."""
     rows = [
-        (f"`{x.flag}`", x.help, x.values, _default(x), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")
+        (
+            f"`{x.flag}`",
+            x.help,
+            x.values,
+            _default(x),
+            "rolling" * x.needs_restart,
+            "yes" if x.is_simulated else "no",
+        )
         for x in KNOBS.values()
-    ]  # fmt: skip
+    ]
     made = table(["option", "meaning", "values", "default", "restart", "simulated"], rows)
     before, _, rest = (DIRECTORY / "knobs.md").read_text("utf-8").partition("| option |")
     return before + made + rest[rest.index("\n\n") :]
@@ -190,9 +197,16 @@ def scenarios() -> Iterator[str]:
     yield "# Scenarios"
     yield "`raftdeck test NAME` runs one. [chaos.md](../how-to/chaos.md#writing-a-scenario) explains their files."
     rows = [
-        (f"`{one.name}`", one.title, one.cluster.nodes, f"{one.seconds:g}", one.workload.kind, one.source)
+        (
+            f"`{one.name}`",
+            one.title,
+            one.cluster.nodes,
+            f"{one.seconds:g}",
+            one.workload.kind,
+            one.source,
+        )
         for one in map(load, names())
-    ]  # fmt: skip
+    ]
     yield table(["name", "what happens", "nodes", "seconds", "workload", "source"], rows)
 
 
@@ -230,12 +244,15 @@ def course() -> Iterator[str]:
             ["lesson", "subject", "minutes", "live cluster", "parts"],
             (
                 (
-                    f"`{one.name}`", one.title, one.minutes, "yes" if one.cluster else "no",
+                    f"`{one.name}`",
+                    one.title,
+                    one.minutes,
+                    "yes" if one.cluster else "no",
                     "<br>".join(f"`{part.name}`: {part.title}" for part in one.parts),
                 )
                 for one in map(lesson.load, catalogue.find_all(name))
             ),
-        )  # fmt: skip
+        )
     yield "## Chaos scripts"
     stories = [(f"`{name}`", subject) for name, subject in catalogue.chaos_scripts().items()]
     yield table(["script", "what it shows"], stories)
@@ -249,9 +266,15 @@ def settings() -> Iterator[str]:
         " the flag without its first two dashes. `raftdeck config show` says where each value comes from, also for the values that `--hardware` sets. `raftdeck config show CLUSTER` shows the values that a cluster has stored, in place of the defaults."
     )
     rows = [
-        (f"`{one.flag}`", f"`{one.variable}`", one.help, ", ".join(one.choices) or one.metavar, one.default)
+        (
+            f"`{one.flag}`",
+            f"`{one.variable}`",
+            one.help,
+            ", ".join(one.choices) or one.metavar,
+            one.default,
+        )
         for one in SETTINGS
-    ]  # fmt: skip
+    ]
     yield table(["flag", "variable", "meaning", "values", "default"], rows)
 
 

@@ -108,9 +108,20 @@ class RecordHeader(msgspec.Struct, frozen=True):
         """Encode the header as 64 bytes, including its CRC."""
         try:
             head = _HEADER.pack(
-                MAGIC, VERSION, self.kind, self.flags, self.group, self.count, self.term,
-                self.base_index, self.leader_time_ms, self.payload_len, self.payload_crc, 0, 0,
-            )  # fmt: skip
+                MAGIC,
+                VERSION,
+                self.kind,
+                self.flags,
+                self.group,
+                self.count,
+                self.term,
+                self.base_index,
+                self.leader_time_ms,
+                self.payload_len,
+                self.payload_crc,
+                0,
+                0,
+            )
         except error:
             # Find the field that does not fit, so that the error names it.
             for name, bits in _FIELD_BITS.items():
@@ -127,9 +138,21 @@ class RecordHeader(msgspec.Struct, frozen=True):
         if len(buffer) != HEADER_BYTES:
             raise FrameError(f"a record header has {HEADER_BYTES} bytes, not {len(buffer)}")
         (
-            magic, version, kind, flags, group, count, term, base_index, time_ms,
-            payload_len, payload_crc, reserved, reserved_too, stored,
-        ) = _HEADER_AND_CRC.unpack(buffer)  # fmt: skip
+            magic,
+            version,
+            kind,
+            flags,
+            group,
+            count,
+            term,
+            base_index,
+            time_ms,
+            payload_len,
+            payload_crc,
+            reserved,
+            reserved_too,
+            stored,
+        ) = _HEADER_AND_CRC.unpack(buffer)
         computed = crc32c(buffer[: _HEADER.size])
         if stored != computed:
             raise FrameError("header CRC mismatch", stored, computed)
@@ -342,9 +365,24 @@ def decode_head(
     frame. Raises FrameError or OtherFormatError.
     """
     (
-        uid, sequence, durable_pos, frame_len, frame_crc, magic, version, kind, group, count, term,
-        base_index, payload_len, payload_crc, reserved, reserved_too, header_crc,
-    ) = _HEAD.unpack_from(view, offset)  # fmt: skip
+        uid,
+        sequence,
+        durable_pos,
+        frame_len,
+        frame_crc,
+        magic,
+        version,
+        kind,
+        group,
+        count,
+        term,
+        base_index,
+        payload_len,
+        payload_crc,
+        reserved,
+        reserved_too,
+        header_crc,
+    ) = _HEAD.unpack_from(view, offset)
     header_without_crc = view[offset + PREFIX_BYTES : offset + _HEADER_CRC_AT]
     computed = crc(header_without_crc, 0)
     if computed != header_crc:

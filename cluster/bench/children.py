@@ -63,9 +63,13 @@ def wait_or_kill(process: subprocess.Popen[Any], timeout_s: float) -> None:
 def run_python(*words: str) -> str:
     """Run `python -P WORDS` to its end, and return its output. Raises `ChildError`."""
     with subprocess.Popen(
-        [sys.executable, "-P", *words], env=module_environment(), stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    ) as child:  # fmt: skip
+        [sys.executable, "-P", *words],
+        env=module_environment(),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as child:
         try:
             output, errors = child.communicate()
         finally:  # SIGTERM lets an interrupted `up --detach` wait for the end of its cluster

@@ -66,11 +66,14 @@ class PolicyBench(Bench):
         rates = {name: [rate for rate, _ in its] for name, its in turns.items()}
         rows = [
             {
-                "section": "policies", "case": name, "writes_per_s": median(rates[name]),
-                "writes_per_s_rounds": rates[name], "entries_per_fsync": median([x for _, x in its]),
+                "section": "policies",
+                "case": name,
+                "writes_per_s": median(rates[name]),
+                "writes_per_s_rounds": rates[name],
+                "entries_per_fsync": median([x for _, x in its]),
             }
             for name, its in turns.items()
-        ]  # fmt: skip
+        ]
         gain = quotient(median(rates["group"]), median(rates["naive"]))
         ratios = [judge("group_vs_naive", gain, GAIN_MIN), limit("elections", elections, 0)]
         return Results(rows, ratios)

@@ -78,11 +78,16 @@ class StartBench(Bench):
             seconds, beside = median(taken[name]), median(taken.get(reference, ()))
             rows.append(
                 {
-                    "section": "start", "case": name, "what": title, "seconds": seconds,
-                    "beside": beside and REFERENCES[reference], "beside_seconds": beside,
-                    "seconds_rounds": taken[name], "beside_seconds_rounds": taken.get(reference, []),
+                    "section": "start",
+                    "case": name,
+                    "what": title,
+                    "seconds": seconds,
+                    "beside": beside and REFERENCES[reference],
+                    "beside_seconds": beside,
+                    "seconds_rounds": taken[name],
+                    "beside_seconds_rounds": taken.get(reference, []),
                 }
-            )  # fmt: skip
+            )
             if ratio := quotient(seconds, beside):
                 ratios.append(Ratio(f"{name}_s_vs_{reference}", round(ratio, 4)))
         return Results(rows, ratios)

@@ -129,9 +129,16 @@ class Shell:
 
     def _run(self, *words: str) -> str:
         with subprocess.Popen(
-            words, cwd=self.directory, env=self.environment, stdin=subprocess.DEVNULL, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, errors="replace", start_new_session=True,
-        ) as child:  # fmt: skip
+            words,
+            cwd=self.directory,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            errors="replace",
+            start_new_session=True,
+        ) as child:
             try:
                 output, errors = child.communicate(timeout=_COMMAND_TIMEOUT_S)
             except subprocess.TimeoutExpired:

@@ -388,7 +388,7 @@ class LocalCluster:
 
     def wait_ready(
         self, timeout_s: float | None = None, *, most: bool = False
-    ) -> status.frames.ClusterFrame:  # fmt: skip
+    ) -> status.frames.ClusterFrame:
         """Wait until every node answers and knows the leader of every group; with `hold` or guests, until all answer.
 
         If a node ends before that, its error is raised. With `most`, this happens only if

@@ -137,10 +137,13 @@ class Deck:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
         server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
         request = TestRequest(
-            program=_real_nodes(server, properties, settings, client, workload), bin=bin_of(bin),
+            program=_real_nodes(server, properties, settings, client, workload),
+            bin=bin_of(bin),
             overrides=_take_overrides(nodes, workload, settings),
-            settings=settings, watches_disks=self.watches_disks, block=self.name,
-        )  # fmt: skip
+            settings=settings,
+            watches_disks=self.watches_disks,
+            block=self.name,
+        )
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)

@@ -103,9 +103,13 @@ def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
     help="Settings file [~/.config/raftdeck/config.toml].",
 )
 @click.option(
-    "--version", is_flag=True, expose_value=False, is_eager=True, callback=_version,
+    "--version",
+    is_flag=True,
+    expose_value=False,
+    is_eager=True,
+    callback=_version,
     help="Print the version.",
-)  # fmt: skip
+)
 @click.pass_obj
 def raftdeck(state: State, debug: bool, config: Path | None) -> None:
     """A real Raft cluster on one desk."""

@@ -371,9 +371,14 @@ class Lab(Closing):
             environment |= {"COLUMNS": str(COLUMNS), STEP_VARIABLE: STEP}
         with subprocess.Popen(
             [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.main", *words],
-            cwd=directory, env=environment, text=True, errors="replace",
-            stdin=None if output is None else subprocess.DEVNULL, stdout=output, stderr=errors,
-        ) as child:  # fmt: skip
+            cwd=directory,
+            env=environment,
+            text=True,
+            errors="replace",
+            stdin=None if output is None else subprocess.DEVNULL,
+            stdout=output,
+            stderr=errors,
+        ) as child:
             self._child = child
             try:
                 self.check_interrupt()

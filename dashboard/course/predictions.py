@@ -18,8 +18,12 @@ _SCALES: Final = (
 """Units that can be converted into each other."""
 _COUNTS: Final = "zero one two three four five six seven eight nine ten eleven twelve"
 _WORDS: Final = {word: str(count) for count, word in enumerate(_COUNTS.split())} | {
-    "none": "0", "never": "0", "half": "0.5", "once": "1", "twice": "2",
-}  # fmt: skip
+    "none": "0",
+    "never": "0",
+    "half": "0.5",
+    "once": "1",
+    "twice": "2",
+}
 
 
 def prediction_of(typed: str, step: Step) -> str | None:

@@ -21,7 +21,19 @@ from node.hardware.machines import REGION
 from node.raft.quorum import quorum_size
 
 PARTITION: Final = "net-partition"
-FIRST: Final = ("kill", "start", "restart", "pause", "resume", "net-isolate", PARTITION, "disk-slow", "region", "heal", "stop")  # fmt: skip
+FIRST: Final = (
+    "kill",
+    "start",
+    "restart",
+    "pause",
+    "resume",
+    "net-isolate",
+    PARTITION,
+    "disk-slow",
+    "region",
+    "heal",
+    "stop",
+)
 """The verbs at the top of the menu. Six of those before `region` apply to a node that runs."""
 REGION_KEY: Final = "R"
 _FOR_ONE_NODE: Final = ("lead", "replace")

@@ -208,7 +208,13 @@ class Faults:
             deck.say(f"node add: a new node gets the data first, and then {job} …")
 
 
-ADD: Final = Key("", "node add", "add a node (:node add 2, :node add --learner)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
+ADD: Final = Key(
+    "",
+    "node add",
+    "add a node (:node add 2, :node add --learner)",
+    lambda deck: deck.part(Faults).add_nodes(),
+    when="act",
+)
 KEYS: Final = (
     Key("x", "fault menu", "cause a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
     Key("u", "undo", "undo the newest active fault", lambda deck: deck.part(Faults).undo(), "undo fault", "act"),

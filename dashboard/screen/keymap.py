@@ -29,7 +29,7 @@ from dashboard.screen.time_travel import TimeTravel
 PAGES: Final[dict[Page, PageSpec]] = {
     module.PAGE.name: module.PAGE
     for module in (cluster, lab, messages, ring, node, wal, groups, map_page, dlog, sql, help_page)
-}  # fmt: skip
+}
 
 
 def _select_leader(deck: Deck) -> None:

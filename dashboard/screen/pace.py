@@ -73,7 +73,16 @@ def _act(deck: Deck, name: str, key: str) -> None:
     faults.ask_or_act(action, "all", f"you ({key})")
 
 
-SLOWER: Final = Key("less_than_sign", "slower", "slow motion, and then hold; a replay plays slower", slower)  # fmt: skip
-FASTER: Final = Key("greater_than_sign", "faster", "end the hold, and then full speed; a replay plays faster", faster)  # fmt: skip
-STEP: Final = Key("s", "step", "hold, and then deliver the held messages or run the next timer", step, when="act")  # fmt: skip
+SLOWER: Final = Key(
+    "less_than_sign", "slower", "slow motion, and then hold; a replay plays slower", slower
+)
+FASTER: Final = Key(
+    "greater_than_sign",
+    "faster",
+    "end the hold, and then full speed; a replay plays faster",
+    faster,
+)
+STEP: Final = Key(
+    "s", "step", "hold, and then deliver the held messages or run the next timer", step, when="act"
+)
 KEYS: Final = (SLOWER, STEP, FASTER)

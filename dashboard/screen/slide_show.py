@@ -145,9 +145,18 @@ class SlideShow(Closing):
             is_large = step.logs or unknown is not None
             measured, begun_ms = page.measured, page.begun_ms
             return Slide(
-                title, hint, lines, is_large, shown, step.messages, unknown, measured, begun_ms,
-                total, is_restoring,
-            )  # fmt: skip
+                title,
+                hint,
+                lines,
+                is_large,
+                shown,
+                step.messages,
+                unknown,
+                measured,
+                begun_ms,
+                total,
+                is_restoring,
+            )
 
     def turn(self, step: int) -> int | None:
         """See `Slides.turn`."""

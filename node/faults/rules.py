@@ -33,8 +33,17 @@ _QUEUE_NS: Final = 1_000_000_000
 """A narrow link drops a message that would wait longer, as a router with a full buffer does."""
 
 LinkEffect = Literal[
-    "cut", "jam", "loss", "duplicate", "replay", "reorder", "delay", "jitter", "bandwidth", "corrupt"
-]  # fmt: skip
+    "cut",
+    "jam",
+    "loss",
+    "duplicate",
+    "replay",
+    "reorder",
+    "delay",
+    "jitter",
+    "bandwidth",
+    "corrupt",
+]
 ClockEffect = Literal["jump", "drift", "strobe"]
 Link = tuple[int, int]
 """Sender and receiver."""

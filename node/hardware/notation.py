@@ -47,7 +47,9 @@ NAME_LENGTH_MAX: Final = 32
 
 _NAME: Final = re.compile(rf"[a-z][a-z0-9_-]{{0,{NAME_LENGTH_MAX - 1}}}")
 _NODE: Final = re.compile(r"n[1-9][0-9]{0,8}")
-_RATE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=[bB]it)|)(B/s|B|[bB]its?/s|[bB]it|bps)")  # fmt: skip
+_RATE: Final = re.compile(
+    r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=[bB]it)|)(B/s|B|[bB]its?/s|[bB]it|bps)"
+)
 _TIME: Final = re.compile(r"[0-9.]+\s*(?:[muµμ]?s)")
 
 

@@ -16,7 +16,7 @@ from typing import Final, Literal, NamedTuple
 
 Unit = Literal[
     "s", "ms", "us", "bytes", "KiB", "MiB", "MB", "bytes/s", "MB/s", "count", "count/s", "%"
-]  # fmt: skip
+]
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
@@ -61,7 +61,9 @@ _SIZE: Final = _Kind(
         *((f"{letter}i {letter}ib", 1_024**power) for power, letter in enumerate("kmgt", 1)),
     ),
 )
-_COUNT: Final = _Kind("number", "500, 10k or 2M", _factors(("k K", 10**3), ("M", 10**6), ("G", 10**9)))  # fmt: skip
+_COUNT: Final = _Kind(
+    "number", "500, 10k or 2M", _factors(("k K", 10**3), ("M", 10**6), ("G", 10**9))
+)
 _PERCENT: Final = _Kind("percentage", "50 or 50%", {"%": 1})
 _KINDS: Final[Mapping[str, _Kind]] = {
     **dict.fromkeys(("s", "ms", "us"), _TIME),

@@ -186,9 +186,20 @@ def as_markdown(found: Sequence[ClaimFinding]) -> str:
     """Return docs/reference/claims.md."""
     lines = [_INTRODUCTION, "## Summary", "", *summary(found)]
     for source, own in _by_source(found):
-        lines += ["", f"## From {source}", "", *_head("claim", "verdict", "result and reason", "rule and run")]  # fmt: skip
+        lines += [
+            "",
+            f"## From {source}",
+            "",
+            *_head("claim", "verdict", "result and reason", "rule and run"),
+        ]
         lines += map(_row, own)
-    lines += ["", "## The runs", "", "The load is the load average before and after the command.", ""]  # fmt: skip
+    lines += [
+        "",
+        "## The runs",
+        "",
+        "The load is the load average before and after the command.",
+        "",
+    ]
     lines += _head("command", "date", "commit", "machine", "load", "seconds")
     for run in _runs(found).values():
         load = ", ".join(f"{load:.1f}" for load in run.load if load is not None)
@@ -250,7 +261,14 @@ def commit_text(run: Measurement) -> str:
 
 def machine_text(run: Measurement) -> str:
     """Return where a command ran."""
-    facts = {"cores": " cores", "cpu": "", "memory_gib": " GiB", "file_system": "", "kernel": "", "python": ""}  # fmt: skip
+    facts = {
+        "cores": " cores",
+        "cpu": "",
+        "memory_gib": " GiB",
+        "file_system": "",
+        "kernel": "",
+        "python": "",
+    }
     return ", ".join(f"{run.machine.get(name, '–')}{unit}" for name, unit in facts.items())
 
 

@@ -41,11 +41,23 @@ BATCH: Final = [(b"key-%d" % number, VALUE) for number in range(100)]
 _CLIENT: Final = -1
 _ROOT: Final = f"{ROOT}/"
 _PLAN: Final = Plan(
-    seed=1, nodes=3, groups=1, clients=0, operations=0, keys=0, safety_ns=0, liveness_ns=0,
-    heartbeat_ms=50, election_ms_min=150, election_ms_max=300, faults=(), codec=True,
+    seed=1,
+    nodes=3,
+    groups=1,
+    clients=0,
+    operations=0,
+    keys=0,
+    safety_ns=0,
+    liveness_ns=0,
+    heartbeat_ms=50,
+    election_ms_min=150,
+    election_ms_max=300,
+    faults=(),
+    codec=True,
     links=LinkProfile(delay_spread=0, delay_tail=0, in_order=True),
-    policy=SyncPolicy(prepare="append", reserve_bytes=0), disk=DiskTimes(sync_spread=1),
-)  # fmt: skip
+    policy=SyncPolicy(prepare="append", reserve_bytes=0),
+    disk=DiskTimes(sync_spread=1),
+)
 
 
 class Count(msgspec.Struct, frozen=True):

@@ -77,9 +77,12 @@ class CountsBench(Bench):
     def measure(self, say: Say) -> Results:
         """No figure has a goal. A count that is unknown is None, and the row's `note` says why."""
         parts = {
-            "nodes": self._nodes, "etcd": self._etcd, "kafka": self._kafka,
-            "commands": self._commands, "exact": self._exact,
-        }  # fmt: skip
+            "nodes": self._nodes,
+            "etcd": self._etcd,
+            "kafka": self._kafka,
+            "commands": self._commands,
+            "exact": self._exact,
+        }
         rows: list[Row] = []
         for part in dict.fromkeys(self.parts):
             say(f"counting: {part}")

@@ -116,8 +116,11 @@ def _command_rate(stage: Stage, screen: Screen, seconds: float) -> float:
     words = ["load", stage.name, "--seconds", str(seconds), "--json"]
     with subprocess.Popen(
         [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.main", *words],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=module_environment(),
-    ) as child:  # fmt: skip
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=module_environment(),
+    ) as child:
         while child.poll() is None:
             pump([screen], 0.1)
         output, errors = child.communicate()

@@ -82,9 +82,13 @@ class Screen:
             environment |= {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
             command = [sys.executable, "-P", "-c", _PROGRAM, str(os.getpid()), "dash", cluster]
             self._process = subprocess.Popen(
-                command, stdin=slave, stdout=slave, stderr=slave, env=environment,
+                command,
+                stdin=slave,
+                stdout=slave,
+                stderr=slave,
+                env=environment,
                 start_new_session=True,
-            )  # fmt: skip
+            )
         except BaseException:
             os.close(self.master)
             raise

@@ -121,9 +121,15 @@ def _points(bench: EmulatedDlogBench, nodes: int, sequencers: int, say: Say) -> 
     is_compared = sequencers in (1, COMPARED_NODES)
     # Each group has all nodes. With the default heartbeats, 15 groups would keep a small host busy.
     with staged(
-        bench.directory, nodes, disk=DISK, nic=NIC, dlog_groups=sequencers,
-        heartbeat_ms=1_000, election_ms_min=4_000, election_ms_max=8_000,
-    ) as (cluster, admin):  # fmt: skip
+        bench.directory,
+        nodes,
+        disk=DISK,
+        nic=NIC,
+        dlog_groups=sequencers,
+        heartbeat_ms=1_000,
+        election_ms_min=4_000,
+        election_ms_max=8_000,
+    ) as (cluster, admin):
         for how in (PER_PARTITION, other) if is_compared else (other,):
             allowed = how.bytes_per_s(nodes, sequencers)
             batches = round(allowed * bench.seconds / (sequencers * PARTITIONS * BATCH_BYTES))

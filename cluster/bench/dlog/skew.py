@@ -103,12 +103,22 @@ class _QuietWorld(World):
 
     def __init__(self) -> None:
         plan = Plan(
-            seed=1, nodes=3, groups=1, clients=0, operations=0, keys=0, safety_ns=0, liveness_ns=0,
-            heartbeat_ms=50, election_ms_min=150, election_ms_max=300, faults=(),
+            seed=1,
+            nodes=3,
+            groups=1,
+            clients=0,
+            operations=0,
+            keys=0,
+            safety_ns=0,
+            liveness_ns=0,
+            heartbeat_ms=50,
+            election_ms_min=150,
+            election_ms_max=300,
+            faults=(),
             links=LinkProfile(100_000, 200_000, 0, in_order=True),
             policy=SyncPolicy(prepare="append", reserve_bytes=0),
             disk=DiskTimes(sync_min=200_000, sync_spread=300_000),
-        )  # fmt: skip
+        )
         super().__init__(plan)
         self._loop = Loop(lambda *_: None)
         self._client = MapClient(self, self.nodes, lambda: self._loop.run(self.heap.now))

@@ -19,7 +19,12 @@ CLAIMED: Final[list[list[list[float]]]] = tomllib.loads(
     Path(__file__).with_name("claimed.toml").read_text(encoding="utf-8")
 )["tables"]
 SAMPLES: Final = 6
-_PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "single_pages": "write amplification of single puts", "memory_mb": "memory MB"}  # fmt: skip
+_PAPER: Final = {
+    "read_ms": "read ms",
+    "write_ms": "write ms",
+    "single_pages": "write amplification of single puts",
+    "memory_mb": "memory MB",
+}
 _COLUMNS: Final = {
     "read_ms": "READ ms", "write_ms": "WRITE ms", "kernel": "WA KERNEL", "device": "WA DEVICE",
     "space": "SPACE", "memory_mb": "MEMORY MB", "puts_per_s": "PUTS/s", "verify_s": "VERIFY s",
@@ -83,9 +88,13 @@ class Tables:
             if name not in ("memory", "ledger-go", BADGER_DEFAULTS)
         ]
         titles = {
-            "read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification of batches (kernel)",
-            "memory_mb": "memory MB", "space": "space amplification", "puts_per_s": "puts/s",
-        }  # fmt: skip
+            "read_ms": "read ms",
+            "write_ms": "write ms",
+            "kernel": "write amplification of batches (kernel)",
+            "memory_mb": "memory MB",
+            "space": "space amplification",
+            "puts_per_s": "puts/s",
+        }
         charts = [
             Chart(title, {name: self._curve(name, field) for name in on_disk}, "paper GB")
             for field, title in titles.items()

@@ -158,9 +158,16 @@ def _ratios(row: dict[str, Any]) -> Iterator[Ratio]:
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
     columns = {
-        "CASE": "case", "MACHINES": "machines", "WHO": "who", "WRITES/S": "writes_per_s", "USUAL": "usual_ms",
-        "LONGEST": "longest_ms", "GOAL": "goal_ms", "FAILED": "failed", "NOTE": "note",
-    }  # fmt: skip
+        "CASE": "case",
+        "MACHINES": "machines",
+        "WHO": "who",
+        "WRITES/S": "writes_per_s",
+        "USUAL": "usual_ms",
+        "LONGEST": "longest_ms",
+        "GOAL": "goal_ms",
+        "FAILED": "failed",
+        "NOTE": "note",
+    }
     return table(
         "The time of a write during planned work, in ms; the worst round", report.rows, columns
     )

@@ -78,22 +78,35 @@ class ThesisBench(Bench):
         )
         with (
             launched(
-                self.directory, len(NODES), recording_bytes=0, pre_vote=not case.is_plain,
-                heartbeat_ms=HEARTBEAT_MS, election_ms_min=LEAST_MS, election_ms_max=case.most_ms,
-                disk=f"{case.sync_ms}ms", regions="lan", round_trips=f"lan:lan={BROADCAST_MS - case.sync_ms}ms",
+                self.directory,
+                len(NODES),
+                recording_bytes=0,
+                pre_vote=not case.is_plain,
+                heartbeat_ms=HEARTBEAT_MS,
+                election_ms_min=LEAST_MS,
+                election_ms_max=case.most_ms,
+                disk=f"{case.sync_ms}ms",
+                regions="lan",
+                round_trips=f"lan:lan={BROADCAST_MS - case.sync_ms}ms",
             ) as cluster,
             cluster.client() as client,
             Nodes(cluster) as nodes,
-        ):  # fmt: skip
+        ):
             if case.is_plain:
                 cluster.tune(stretch=False)
             trials = _Trials(cluster, client, nodes, case)
             times, terms = zip(*(trials.run() for _ in range(self.rounds)), strict=True)
         return case._asdict() | {
-            "section": "thesis", "rules": rules, "trials": self.rounds, "spoilt": trials.spoilt,
-            "least_ms": min(times), "median_ms": statistics.median(times), "worst_ms": max(times),
-            "split_percent": 100 * sum(x > 1 for x in terms) / self.rounds, "every_ms": list(times),
-        }  # fmt: skip
+            "section": "thesis",
+            "rules": rules,
+            "trials": self.rounds,
+            "spoilt": trials.spoilt,
+            "least_ms": min(times),
+            "median_ms": statistics.median(times),
+            "worst_ms": max(times),
+            "split_percent": 100 * sum(x > 1 for x in terms) / self.rounds,
+            "every_ms": list(times),
+        }
 
 
 class _Trials:
@@ -167,11 +180,18 @@ def sections(report: BenchReport) -> list[Section]:
         f"Time without a leader in ms, on emulated hardware; trials of each case: {report.rows[0]['trials']}",
         report.rows,
         {
-            "CASE": lambda row: f"{row['event']}, {row['rules']} rules, {LEAST_MS} to {row['most_ms']}",
-            "SYNC": "sync_ms", "MEDIAN": "median_ms", "THESIS": "thesis_median_ms", "WORST": "worst_ms",
-            "OF THESIS": "thesis_worst_ms", "SPLIT %": "split_percent", "SPOILT": "spoilt",
+            "CASE": lambda row: (
+                f"{row['event']}, {row['rules']} rules, {LEAST_MS} to {row['most_ms']}"
+            ),
+            "SYNC": "sync_ms",
+            "MEDIAN": "median_ms",
+            "THESIS": "thesis_median_ms",
+            "WORST": "worst_ms",
+            "OF THESIS": "thesis_worst_ms",
+            "SPLIT %": "split_percent",
+            "SPOILT": "spoilt",
         },
         "SYNC: its part of a broadcast time of 15 ms. The thesis has the worst of 1,000 trials."
         " SPLIT: elections that took more than one term. SPOILT: trials that were repeated, because the leader"
         " changed before its crash. The thesis's rules have no PreVote, and never stretch a timeout.",
-    )  # fmt: skip
+    )

@@ -84,10 +84,14 @@ def _round(bench: GuestsBench) -> Row:
 def sections(report: BenchReport) -> list[Section]:
     """Return the table of the rounds."""
     columns = {
-        "round": "ROUND", "first_answer_s": "FIRST ANSWER S", "nodes": "NODES",
-        "echo_per_s": "ECHO MESSAGES/S", "gossip_per_s": "GOSSIP MESSAGES/S",
-        "simulated_per_s": "SIMULATED STEPS/S", "piped_per_s": "BARE PIPE STEPS/S",
-    }  # fmt: skip
+        "round": "ROUND",
+        "first_answer_s": "FIRST ANSWER S",
+        "nodes": "NODES",
+        "echo_per_s": "ECHO MESSAGES/S",
+        "gossip_per_s": "GOSSIP MESSAGES/S",
+        "simulated_per_s": "SIMULATED STEPS/S",
+        "piped_per_s": "BARE PIPE STEPS/S",
+    }
     rows = [[row.get(name, "-") for name in columns] for row in report.rows]
     return [Section("A program as the node", (), tuple(columns.values()), rows)]
 

@@ -50,14 +50,29 @@ class ApiServer(Closing):
         if made.returncode:
             raise ChildError(f"openssl: {made.stderr.strip()}")
         command = [
-            "kube-apiserver", "--etcd-servers", ",".join(f"http://{one}" for one in endpoints),
-            "--bind-address", HOST, "--secure-port", str(self._port), "--cert-dir", ".",
+            "kube-apiserver",
+            "--etcd-servers",
+            ",".join(f"http://{one}" for one in endpoints),
+            "--bind-address",
+            HOST,
+            "--secure-port",
+            str(self._port),
+            "--cert-dir",
+            ".",
             # The reconciler would publish this address, and refuses one on loopback.
-            "--advertise-address", HOST, "--endpoint-reconciler-type", "none",
-            "--token-auth-file", "tokens.csv", "--service-account-issuer", f"https://{HOST}",
-            "--service-account-key-file", "accounts.key",
-            "--service-account-signing-key-file", "accounts.key",
-        ]  # fmt: skip
+            "--advertise-address",
+            HOST,
+            "--endpoint-reconciler-type",
+            "none",
+            "--token-auth-file",
+            "tokens.csv",
+            "--service-account-issuer",
+            f"https://{HOST}",
+            "--service-account-key-file",
+            "accounts.key",
+            "--service-account-signing-key-file",
+            "accounts.key",
+        ]
         with self.log.open("wb") as log:
             self._process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
         with contextlib.ExitStack() as opening:

@@ -132,8 +132,19 @@ def _tables(place: int, size: str, rows: Rows) -> Iterator[Section]:
     for first, name, columns in (
         (1, "SMR", ("CLAIMED SMR", "SYNC PER ENTRY", "GROUP COMMIT")),
         (4, "WAL", ("CLAIMED WAL", "SUM OF LOGS", "ONE LOG")),
-        (7, "SMR vs WAL", ("CLAIMED SMR", "CLAIMED WAL", "SYNC PER ENTRY", "GROUP COMMIT", "ALL COPIES", "SUM OF LOGS")),
-    ):  # fmt: skip
+        (
+            7,
+            "SMR vs WAL",
+            (
+                "CLAIMED SMR",
+                "CLAIMED WAL",
+                "SYNC PER ENTRY",
+                "GROUP COMMIT",
+                "ALL COPIES",
+                "SUM OF LOGS",
+            ),
+        ),
+    ):
         cells = [[line[column] for column in ("NODES", *columns)] for line in figures]
         title = f"Table {first + place}: {name} in MB/s, measured with entries of {size}"
         yield Section(title, (), ("NODES", *columns), cells)

@@ -130,11 +130,15 @@ def sections(report: BenchReport) -> list[Section]:
     columns = ("SCENARIO", "SYSTEM", "HISTORY", "AVAILABLE %", "LONGEST GAP S", "NOT PASSED")
     rows = [
         [
-            row["scenario"], row["system"], row["history"], 100 * row["availability"],
-            row["longest_gap_s"], ", ".join(row["not_passed"]),
+            row["scenario"],
+            row["system"],
+            row["history"],
+            100 * row["availability"],
+            row["longest_gap_s"],
+            ", ".join(row["not_passed"]),
         ]
         for row in report.rows
-    ]  # fmt: skip
+    ]
     return [Section("The same faults on each system", (), columns, rows)]
 
 

@@ -52,9 +52,13 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
     `puts` counts them at the server. The tool itself would report only after a minute.
     """
     command = [
-        str(require_etcd().with_name("etcdctl")), f"--endpoints={endpoint}", "check", "perf",
-        "--load=xl", f"--prefix=/turn-{puts()}/",
-    ]  # fmt: skip
+        str(require_etcd().with_name("etcdctl")),
+        f"--endpoints={endpoint}",
+        "check",
+        "perf",
+        "--load=xl",
+        f"--prefix=/turn-{puts()}/",
+    ]
     return _rate_under(command, puts, ETCD_CLIENTS, seconds)
 
 
@@ -115,10 +119,15 @@ class EtcdSide(PeerSide):
         """Measure independent writers that share one connection to the leader."""
         leader = self.leader()
         command = [
-            require_benchmark(), "put", f"--endpoints={self.endpoints[leader]}", f"--total={10**9}",
-            f"--clients={case.outstanding}", f"--val-size={case.value_bytes}",
-            f"--key-space-size={case.keys}", "--sequential-keys",
-        ]  # fmt: skip
+            require_benchmark(),
+            "put",
+            f"--endpoints={self.endpoints[leader]}",
+            f"--total={10**9}",
+            f"--clients={case.outstanding}",
+            f"--val-size={case.value_bytes}",
+            f"--key-space-size={case.keys}",
+            "--sequential-keys",
+        ]
         rate = _rate_under(command, partial(self._revision, leader), case.outstanding, seconds)
         return Sample(rate, rate * case.value_bytes / 1e6)
 
@@ -135,7 +144,11 @@ class SyncObjSide(PeerSide):
     def measure(self, case: Case, seconds: float) -> Sample:
         """Drive a case for about `seconds`."""
         rate = self.ask(
-            self.leader(), "/load",
-            seconds=seconds, outstanding=case.outstanding, value_bytes=case.value_bytes, keys=case.keys,
-        )["ops_per_s"]  # fmt: skip
+            self.leader(),
+            "/load",
+            seconds=seconds,
+            outstanding=case.outstanding,
+            value_bytes=case.value_bytes,
+            keys=case.keys,
+        )["ops_per_s"]
         return Sample(rate, rate * case.value_bytes / 1e6)

@@ -113,7 +113,11 @@ def chart(rows: Sequence[Mapping[str, Any]]) -> Chart:
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
     columns = {
-        "RS": "rs", "WRITES/S": "writes_per_s", "FORMULA": "formula", "RAFTDECK": "ours", "ETCD": "etcd",
-    }  # fmt: skip
+        "RS": "rs",
+        "WRITES/S": "writes_per_s",
+        "FORMULA": "formula",
+        "RAFTDECK": "ours",
+        "ETCD": "etcd",
+    }
     drawn = chart(report.rows)
     return [*table(drawn.title, report.rows, columns), Section("Chart", charts=[drawn])]

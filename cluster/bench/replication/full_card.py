@@ -184,9 +184,15 @@ def _copies_per_s() -> float:
 
 def _row(case: str, nodes: int, seconds: float, elections: int) -> Row:
     return {
-        "section": SECTION, "case": case, "nodes": nodes, "seconds": rounded(seconds),
-        "elections": elections, "clients": None, "of_free": None, "note": None,
-    }  # fmt: skip
+        "section": SECTION,
+        "case": case,
+        "nodes": nodes,
+        "seconds": rounded(seconds),
+        "elections": elections,
+        "clients": None,
+        "of_free": None,
+        "note": None,
+    }
 
 
 def _over_tcp(name: str, directory: Path, seconds: float, say: Say) -> Row:
@@ -223,9 +229,13 @@ def ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:
 def sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
     """Return their table."""
     columns: Columns = {
-        "CASE": "case", "NODES": "nodes", "SECONDS": "seconds", "ELECTIONS": "elections",
-        "CLIENTS": "clients", "OF FREE": "of_free",
-    }  # fmt: skip
+        "CASE": "case",
+        "NODES": "nodes",
+        "SECONDS": "seconds",
+        "ELECTIONS": "elections",
+        "CLIENTS": "clients",
+        "OF FREE": "of_free",
+    }
     text = (
         "CLIENTS is their share of C / (n - 1). OF FREE is the bytes of log and snapshot that a node has made up, as a share of"
         " the capacity that the copies of new writes left free."

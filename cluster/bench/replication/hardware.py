@@ -125,10 +125,17 @@ def measure_setting(name: str, directory: Path, seconds: float, say: Say) -> Row
     setting, notes = SETTINGS[name], []
     best, formula = setting.limit()
     row: Row = {
-        "section": "hardware", "case": name, "nodes": setting.nodes, **setting.described(),
-        "seconds": seconds or setting.seconds, "unit": "MB/s" if setting.is_rate else "ms",
-        "limit": rounded(best), "formula": formula, "ours": {}, "etcd": {},
-    }  # fmt: skip
+        "section": "hardware",
+        "case": name,
+        "nodes": setting.nodes,
+        **setting.described(),
+        "seconds": seconds or setting.seconds,
+        "unit": "MB/s" if setting.is_rate else "ms",
+        "limit": rounded(best),
+        "formula": formula,
+        "ours": {},
+        "etcd": {},
+    }
     sides: dict[str, Path | None] = {"ours": None}
     if not setting.has_records and (etcd := newest_etcd()):
         sides["etcd"], row["etcd_version"] = etcd, ".".join(map(str, etcd_version(etcd)))

@@ -50,10 +50,18 @@ def sections(report: BenchReport) -> list[Section]:
 
 def _hardware(rows: Rows) -> list[Section]:
     columns: Columns = {
-        "CASE": "case", "NODES": "nodes", "MACHINES": "machines", "LOAD": "load", "FORMULA": "formula",
-        "UNIT": "unit", "LIMIT": "limit", "OURS": "ours.figure", "SHARE": "ours.share",
-        "ETCD": "etcd.figure", "ITS SHARE": "etcd.share",
-    }  # fmt: skip
+        "CASE": "case",
+        "NODES": "nodes",
+        "MACHINES": "machines",
+        "LOAD": "load",
+        "FORMULA": "formula",
+        "UNIT": "unit",
+        "LIMIT": "limit",
+        "OURS": "ours.figure",
+        "SHARE": "ours.share",
+        "ETCD": "etcd.figure",
+        "ITS SHARE": "etcd.share",
+    }
     text = (
         "R is the round trip to the nearest quorum, S a sync, D the rate of a disk, and C that of a NIC"
         " without packet headers. Times are medians."

@@ -59,11 +59,18 @@ def measure_snapshot(directory: Path, seconds: float, say: Say) -> Row:
         f"elections: {run.elections}": run.elections,
     }
     return {
-        "section": "snapshot", "case": "disk-snapshot", "nodes": SETTING.nodes, **SETTING.described(),
-        "seconds": seconds, "p50_ms": rounded(p50), "p99_ms": rounded(p99), "snapshot_puts": len(during),
-        "snapshot_p50_ms": rounded(quantile(during, 0.5)), "snapshot_p99_ms": rounded(quantile(during, 0.99)),
+        "section": "snapshot",
+        "case": "disk-snapshot",
+        "nodes": SETTING.nodes,
+        **SETTING.described(),
+        "seconds": seconds,
+        "p50_ms": rounded(p50),
+        "p99_ms": rounded(p99),
+        "snapshot_puts": len(during),
+        "snapshot_p50_ms": rounded(quantile(during, 0.5)),
+        "snapshot_p99_ms": rounded(quantile(during, 0.99)),
         "note": "; ".join(filter(notes.get, notes)) or None,
-    }  # fmt: skip
+    }
 
 
 def _moments_of_writing(folders: Sequence[Path], ending: threading.Event) -> list[float]:
@@ -88,8 +95,14 @@ def snapshot_ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:
 def snapshot_sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
     """Return its table, if there is such a row."""
     columns: Columns = {
-        "CASE": "case", "MACHINES": "machines", "LOAD": "load", "P50 MS": "p50_ms", "P99 MS": "p99_ms",
-        "PUTS IN A SNAPSHOT": "snapshot_puts", "THEIR P50": "snapshot_p50_ms", "THEIR P99": "snapshot_p99_ms",
-    }  # fmt: skip
+        "CASE": "case",
+        "MACHINES": "machines",
+        "LOAD": "load",
+        "P50 MS": "p50_ms",
+        "P99 MS": "p99_ms",
+        "PUTS IN A SNAPSHOT": "snapshot_puts",
+        "THEIR P50": "snapshot_p50_ms",
+        "THEIR P99": "snapshot_p99_ms",
+    }
     notes = (f"Disturbed: {x['note']}." for x in rows if x["note"])
     return table("Snapshots on an emulated disk, at half of its rate", rows, columns, *notes)

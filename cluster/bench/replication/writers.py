@@ -59,9 +59,14 @@ def measure_own_load(cluster: LocalCluster, writers: int, seconds: float) -> Sam
 
 
 def rows(
-    directory: Path, nodes: int, writers: Sequence[int], turns: tuple[int, float], say: Say,
-    *, with_etcd: bool,
-) -> Iterator[Row]:  # fmt: skip
+    directory: Path,
+    nodes: int,
+    writers: Sequence[int],
+    turns: tuple[int, float],
+    say: Say,
+    *,
+    with_etcd: bool,
+) -> Iterator[Row]:
     """Yield a row for each number of writers. `turns` has the rounds, and the seconds of each measurement."""
     rounds, seconds = turns
     with contextlib.ExitStack() as stack:
@@ -78,7 +83,12 @@ def rows(
             if etcd:
                 sides["etcd"] = partial(etcd.measure_writers, case, seconds)
             head = {
-                "section": "writers", "nodes": nodes, "case": case.name, "value_bytes": KIB,
-                "outstanding": count, "batch": 1, "versions": {"etcd": etcd.version} if etcd else {},
-            }  # fmt: skip
+                "section": "writers",
+                "nodes": nodes,
+                "case": case.name,
+                "value_bytes": KIB,
+                "outstanding": count,
+                "batch": 1,
+                "versions": {"etcd": etcd.version} if etcd else {},
+            }
             yield take_turns(head, sides, rounds, say)

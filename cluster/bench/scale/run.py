@@ -121,9 +121,14 @@ def _fitted(matrix: Sequence[_Measured]) -> Iterator[Row]:
         weights = fit(used, places)
         errors = [abs(cost_of(weights, x[0]) / x[1] - 1) for x in points if x not in used]
         yield {
-            "section": "costs", "cost": cost, "weights": dict(zip(TERMS, weights, strict=True)),
-            "fitted": len(used), "checked": len(errors), "median_error": median(errors), "worst_error": max(errors),
-        }  # fmt: skip
+            "section": "costs",
+            "cost": cost,
+            "weights": dict(zip(TERMS, weights, strict=True)),
+            "fitted": len(used),
+            "checked": len(errors),
+            "median_error": median(errors),
+            "worst_error": max(errors),
+        }
 
 
 def predicted(model: Model, hosts: Hosts, shape: LoadCase) -> Row:
@@ -164,12 +169,26 @@ def sections(report: BenchReport) -> list[Section]:
     fitted = Section(
         "The model: costs of a put",
         [
-            (f"Fitted to {costs[0]['fitted']} measured loads. The errors are those on {costs[0]['checked']} others,"
-            " with other numbers of nodes or another value size. F: for each follower.")
+            (
+                f"Fitted to {costs[0]['fitted']} measured loads. The errors are those on {costs[0]['checked']} others,"
+                " with other numbers of nodes or another value size. F: for each follower."
+            )
         ],
-        ("COST", "PER BATCH", "PER PUT", "PER KIB", "F PER BATCH", "F PER KIB", "MEDIAN ERROR %", "WORST %"),
-        [(x["cost"], *x["weights"].values(), 100 * x["median_error"], 100 * x["worst_error"]) for x in costs],
-    )  # fmt: skip
+        (
+            "COST",
+            "PER BATCH",
+            "PER PUT",
+            "PER KIB",
+            "F PER BATCH",
+            "F PER KIB",
+            "MEDIAN ERROR %",
+            "WORST %",
+        ),
+        [
+            (x["cost"], *x["weights"].values(), 100 * x["median_error"], 100 * x["worst_error"])
+            for x in costs
+        ],
+    )
     names = ("batch", *COSTS, "copied_bytes")
     each = Section(
         "One put, by the model",

@@ -81,11 +81,16 @@ def workshop_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, A
         ours = [measured[side][figures[metric]] for side in ("naive", "optimised")]
         rows.append(
             {
-                "section": "workshop", "case": metric,
-                "claimed": {"naive": naive, "optimised": optimised, "ratio": _ratio(naive, optimised)},
+                "section": "workshop",
+                "case": metric,
+                "claimed": {
+                    "naive": naive,
+                    "optimised": optimised,
+                    "ratio": _ratio(naive, optimised),
+                },
                 "measured": {"naive": ours[0], "optimised": ours[1], "ratio": _ratio(*ours)},
             }
-        )  # fmt: skip
+        )
     return rows
 
 
@@ -94,12 +99,15 @@ def article_rows(measured_ms: Sequence[float]) -> list[dict[str, Any]]:
     claimed_flush, measured_flush = ARTICLE[1].ms, measured_ms[1]
     return [
         {
-            "section": "cwal", "case": claim.name, "claimed_ms": claim.ms,
-            "measured_ms": round(ms, 3), "claimed_vs_flush": round(claim.ms / claimed_flush, 2),
+            "section": "cwal",
+            "case": claim.name,
+            "claimed_ms": claim.ms,
+            "measured_ms": round(ms, 3),
+            "claimed_vs_flush": round(claim.ms / claimed_flush, 2),
             "measured_vs_flush": round(ms / measured_flush, 2),
         }
         for claim, ms in zip(ARTICLE, measured_ms, strict=True)
-    ]  # fmt: skip
+    ]
 
 
 def _ratio(naive: float, optimised: float) -> float:

@@ -65,10 +65,13 @@ def compare(directory: Path, turns: Turns, say: Say) -> list[dict[str, Any]]:
         ours, bare = zip(*_rounds(directory / "library", case, turns), strict=True)
         records = _CALLS * case.batch * case.threads
         row = {
-            "section": "library", "case": case.name, "rounds": len(ours), "spread": spread(bare),
+            "section": "library",
+            "case": case.name,
+            "rounds": len(ours),
+            "spread": spread(bare),
             **with_rounds("ours_per_s", [round(records / each, 1) for each in ours]),
             **with_rounds("bare_per_s", [round(records / each, 1) for each in bare]),
-        }  # fmt: skip
+        }
         say(f"{case.name}: open_wal {row['ours_per_s']:,.0f}/s, Log {row['bare_per_s']:,.0f}/s")
         rows.append(row)
     return rows

@@ -102,10 +102,14 @@ def peers(
             rate = with_rounds("ops_per_s", [round(shape.records / x, 1) for x in seconds])
             rows.append(
                 {
-                    "section": "peers", "case": name, "batch": batch, "record_bytes": shape.record_bytes,
-                    "rounds": len(seconds), **rate,
+                    "section": "peers",
+                    "case": name,
+                    "batch": batch,
+                    "record_bytes": shape.record_bytes,
+                    "rounds": len(seconds),
+                    **rate,
                 }
-            )  # fmt: skip
+            )
             say(f"peers, {batch} per commit: {name} {rate['ops_per_s']:,.0f}/s")
     absent = [name for name in PEERS if name not in installed]
     if absent:

@@ -66,9 +66,13 @@ class Feed:
         made, header = [], self._header
         for _ in range(count):
             packed = RecordHeader(
-                kind=header.kind, count=header.count, term=1, base_index=self.index,
-                payload_len=header.payload_len, payload_crc=header.payload_crc,
-            ).pack()  # fmt: skip
+                kind=header.kind,
+                count=header.count,
+                term=1,
+                base_index=self.index,
+                payload_len=header.payload_len,
+                payload_crc=header.payload_crc,
+            ).pack()
             made.append(Record(packed, self._record.body))
             self.index += header.count
         return made
@@ -110,12 +114,18 @@ def raw_limit(directory: Path, turns: Turns, bytes_each: int, say: Say) -> list[
                 totals.append(statistics.fmean(bare_slices))
             rows.append(
                 {
-                    "section": "raw", "case": name, "bytes": size, "count": count, "rounds": len(totals),
-                    **_rate("ours_per_s", blocks, ours), **_rate("bare_per_s", blocks, bare),
+                    "section": "raw",
+                    "case": name,
+                    "bytes": size,
+                    "count": count,
+                    "rounds": len(totals),
+                    **_rate("ours_per_s", blocks, ours),
+                    **_rate("bare_per_s", blocks, bare),
                     **_rate("ours_mb_per_s", blocks * size / 1e6, ours),
-                    **_rate("bare_mb_per_s", blocks * size / 1e6, bare), "spread": spread(totals),
+                    **_rate("bare_mb_per_s", blocks * size / 1e6, bare),
+                    "spread": spread(totals),
                 }
-            )  # fmt: skip
+            )
             row = rows[-1]
             say(f"raw, {name}: ours {row['ours_per_s']:,.0f}/s, bare {row['bare_per_s']:,.0f}/s")
     return rows
@@ -239,7 +249,7 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
         ("256 KiB batches", _BATCH_ENTRIES, total_bytes),
         ("64 KiB batches", 64, total_bytes // 4),
         ("1 KiB batches", 1, total_bytes // 8),
-    ):  # fmt: skip
+    ):
         with written(directory, size, entries) as place:
             found = recover(OsFilesystem(), str(place), IDENTITY)
             paths = [place / segment_name(number) for number in sorted(found.segments)]
@@ -251,11 +261,16 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
             ours, bare = by_turns(sides, turns).values()
             rows.append(
                 {
-                    "section": "recovery", "case": case, "rounds": len(ours), "bytes": read,
-                    "frames": found.frames, **_rate("ours_mb_per_s", read / 1e6, ours),
-                    **_rate("bare_mb_per_s", read / 1e6, bare), "spread": spread(bare),
+                    "section": "recovery",
+                    "case": case,
+                    "rounds": len(ours),
+                    "bytes": read,
+                    "frames": found.frames,
+                    **_rate("ours_mb_per_s", read / 1e6, ours),
+                    **_rate("bare_mb_per_s", read / 1e6, bare),
+                    "spread": spread(bare),
                 }
-            )  # fmt: skip
+            )
             say(
                 f"recovery, {case}: ours {rows[-1]['ours_mb_per_s']:,.0f} MB/s, reading and"
                 f" checksumming {rows[-1]['bare_mb_per_s']:,.0f} MB/s"
@@ -291,10 +306,13 @@ def scan(directory: Path, total_bytes: int, say: Say) -> dict[str, Any]:
         child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
         seconds = time.perf_counter() - started
     row = {
-        "section": "scan", "case": f"{total_bytes / 2**30:.2g} GiB", "bytes": total_bytes,
-        "seconds": round(seconds, 3), "rss_mb": round(int(child.stdout) / 1e6, 1),
+        "section": "scan",
+        "case": f"{total_bytes / 2**30:.2g} GiB",
+        "bytes": total_bytes,
+        "seconds": round(seconds, 3),
+        "rss_mb": round(int(child.stdout) / 1e6, 1),
         "exit_code": child.returncode,
-    }  # fmt: skip
+    }
     say(f"scan of {row['case']}: {seconds:.1f} s, {row['rss_mb']} MB resident")
     return row
 

@@ -29,10 +29,21 @@ def cross_check(directory: Path) -> list[dict[str, Any]]:
     for name in (NAIVE, ALL_TOGETHER):
         trace = directory / "trace"
         command = [
-            strace, "-f", "-y", "-qq", "-o", str(trace), "-e",
+            strace,
+            "-f",
+            "-y",
+            "-qq",
+            "-o",
+            str(trace),
+            "-e",
             f"trace={','.join(sorted(_WRITES | _SYNCS))}",
-            sys.executable, "-P", "-m", __name__, name, str(directory / "traced"),
-        ]  # fmt: skip
+            sys.executable,
+            "-P",
+            "-m",
+            __name__,
+            name,
+            str(directory / "traced"),
+        ]
         child = subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S
         )

@@ -32,30 +32,77 @@ KIND: Final = NodeKind(
         profile=plugins.BUILT_IN_PROFILE,
     ),
     words=Words(nodes="raftdeck's own nodes"),
-    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
+    verbs=OF_PROCESSES
+    | OF_LINKS
+    | verbs_of(
         node="add remove replace promote churn lead storm burst timeout descriptors memory",
         disk="slow stall fail full short flip torn powercut at lie show",
         net="jam delay jitter bandwidth"
-            " loss duplicate replay reorder corrupt hold release deliver drop copy step",
+        " loss duplicate replay reorder corrupt hold release deliver drop copy step",
         clock="jump drift strobe",
         file="wipe rollback swap truncate hole misdirect flip snapshot",
         client="cut reset hang delay bandwidth fail fail-after fail-part apply-late lose-reply before pause"
-               " stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
-               " expire-transaction",
+        " stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
+        " expire-transaction",
     ),
-    knobs=OF_HARDWARE | frozenset({
-        "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "commit_delay_ms", "sync_ms", "compression", "nodes",
-        "power_loss", "wal", "slow", "kept_bytes", "leader_region", "read_percent", "read_mode",
-        "arrivals", "client_batching", "load_regions",
-        "heartbeat_ms", "election_ms_min", "election_ms_max", "stretch",
-        "load_type", "partitions", "write_quorum", "copysets", "coordinator", "engine",
-    }),
+    knobs=OF_HARDWARE
+    | frozenset(
+        {
+            "load",
+            "rate",
+            "writers",
+            "value_bytes",
+            "sync",
+            "batch",
+            "wait_ms",
+            "commit_delay_ms",
+            "sync_ms",
+            "compression",
+            "nodes",
+            "power_loss",
+            "wal",
+            "slow",
+            "kept_bytes",
+            "leader_region",
+            "read_percent",
+            "read_mode",
+            "arrivals",
+            "client_batching",
+            "load_regions",
+            "heartbeat_ms",
+            "election_ms_min",
+            "election_ms_max",
+            "stretch",
+            "load_type",
+            "partitions",
+            "write_quorum",
+            "copysets",
+            "coordinator",
+            "engine",
+        }
+    ),
     settings=frozenset(one.name for one in fields(NodeSettings)) - {"latency_ms"},
-    scenario_keys=frozenset({
-        "election_ms", "election_ms_min", "election_ms_max",
-        "groups", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
-        "failover_ms", "keys", "skew", "value_bytes", "input", "api",
-    }),
+    scenario_keys=frozenset(
+        {
+            "election_ms",
+            "election_ms_min",
+            "election_ms_max",
+            "groups",
+            "engine",
+            "history_kib",
+            "slow",
+            "hold",
+            "pre_vote",
+            "append_batches",
+            "realistic",
+            "failover_ms",
+            "keys",
+            "skew",
+            "value_bytes",
+            "input",
+            "api",
+        }
+    ),
     features=frozenset(get_args(Feature)),
     refused_verbs={"fault": "only the recipe of a real server (--server) declares faults"},
     refused_settings={"latency_ms": "only for a program of your own; use: raftdeck net delay"},
@@ -64,4 +111,4 @@ KIND: Final = NodeKind(
     exposes_timers=True,
     reports_log=True,
     reports_latency=True,
-)  # fmt: skip
+)

@@ -16,7 +16,10 @@ class BuiltInSupervision(Supervision):
     @classmethod
     @override
     def occupy(
-        cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
-    ) -> contextlib.AbstractContextManager[object]:  # fmt: skip
+        cls,
+        spec: ClusterSpec,
+        run_dir: Path,
+        program: NodeProgram,  # noqa: ARG003
+    ) -> contextlib.AbstractContextManager[object]:
         """See `Supervision`. Kafka's gateways need the cluster's timeline."""
         return running_timeline(spec.data_dir) if spec.kafka else contextlib.nullcontext()

@@ -193,9 +193,15 @@ def _as(kind: str, amount: str = "", *, differs: str = "", **options: int | str)
 
 
 def _disk(
-    fault: str, help: str, options: str = "", *, key: str = "", effect: str = "", asks: bool = False,
+    fault: str,
+    help: str,
+    options: str = "",
+    *,
+    key: str = "",
+    effect: str = "",
+    asks: bool = False,
     sim: Simulation = _EXACT,
-) -> Action:  # fmt: skip
+) -> Action:
     """Declare a verb for disks. Without options it uses the fault's defaults (`node.faults.disk`)."""
     ends = fault in ("powercut", "torn")
     defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}

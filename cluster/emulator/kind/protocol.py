@@ -182,7 +182,9 @@ OF_OWN_FILES: Final = verbs_of(
     disk="flip show", file="wipe rollback swap truncate hole misdirect flip"
 )
 """The other verbs for such files. They work on every system."""
-OF_HARDWARE: Final = frozenset({"hardware", "disk", "nic", "regions", "round_trips", "client_region"})  # fmt: skip
+OF_HARDWARE: Final = frozenset(
+    {"hardware", "disk", "nic", "regions", "round_trips", "client_region"}
+)
 """The knobs, settings and keys of scenarios that describe emulated machines."""
 FREE_SETTINGS: Final = frozenset({"seed", "kind_name", "keeps_timers", "open_to"})
 """The settings that every kind has."""

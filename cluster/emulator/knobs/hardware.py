@@ -61,7 +61,9 @@ def read_setting(name: str, given: object) -> str:
     return text
 
 
-def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]) -> dict[str, Any]:  # fmt: skip
+def with_selected(
+    changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]
+) -> dict[str, Any]:
     """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and NIC stay the region's."""
     found = dict(changes)
     for name in filter(changes.get, _BY_NODE):
@@ -210,9 +212,15 @@ def _without_lost_regions(texts: Mapping[str, str], given: Mapping[str, str]) ->
     gone -= {*_names(regions), given.get("client_region", "")}
     trips = [x for x in re.split("[,;]", texts["round_trips"]) if _avoids(x, gone)]
     devices = {
-        name: join_clauses({x: v for x, v in split_clauses(texts[name]).items() if x.removeprefix(REGION) not in gone})
+        name: join_clauses(
+            {
+                x: v
+                for x, v in split_clauses(texts[name]).items()
+                if x.removeprefix(REGION) not in gone
+            }
+        )
         for name in ("disk", "nic")
-    }  # fmt: skip
+    }
     return devices | {
         "regions": regions,
         "round_trips": ",".join(trips) if regions else "",

@@ -80,10 +80,16 @@ class KafkaTarget:
         ):
             admin.create_topics({TOPIC: {"num_partitions": 1, "configs": _CONFIG}})
         return KafkaProducer(
-            **common, acks="all", enable_idempotence=False, max_in_flight_requests_per_connection=1,
-            delivery_timeout_ms=DELIVERY_MS, max_block_ms=REQUEST_MS, reconnect_backoff_max_ms=500,
-            batch_size=1 << 20, max_request_size=_RECORD_BYTES_MAX,
-        )  # fmt: skip
+            **common,
+            acks="all",
+            enable_idempotence=False,
+            max_in_flight_requests_per_connection=1,
+            delivery_timeout_ms=DELIVERY_MS,
+            max_block_ms=REQUEST_MS,
+            reconnect_backoff_max_ms=500,
+            batch_size=1 << 20,
+            max_request_size=_RECORD_BYTES_MAX,
+        )
 
     def _acked(self, done: Future[Outcome], key: bytes, offset: int) -> None:
         done.set_result(self._records.add(key, 0, offset))

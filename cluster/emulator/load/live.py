@@ -360,9 +360,13 @@ class LiveLoad:
             arrivals = self._arrivals or PoissonArrivals(shape.rate, time.monotonic_ns())
         due_ns = time.monotonic_ns if arrivals is None else lambda: arrivals.taken_ns
         plan = LoadPlan(
-            keys.workload(shape.keys, shape.value_bytes), shape.writers, timeout_s=PUT_TIMEOUT_S,
-            rate=shape.rate or None, is_ceiling=bool(shape.rate) and not arrivals, arrivals=arrivals,
-        )  # fmt: skip
+            keys.workload(shape.keys, shape.value_bytes),
+            shape.writers,
+            timeout_s=PUT_TIMEOUT_S,
+            rate=shape.rate or None,
+            is_ceiling=bool(shape.rate) and not arrivals,
+            arrivals=arrivals,
+        )
         own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
         sink = sink_of(own or target)
         sender = SendWindow(sink, shape.window) if shape.window else None
@@ -375,9 +379,12 @@ class LiveLoad:
             client = ReadsAndWrites(client, own.get_nowait)
             checker = CheckedReads(keys, due_ns)
             plan = replace(
-                plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
-                existing=[*map(key_of, range(shape.keys))], reads_apart=True,
-            )  # fmt: skip
+                plan,
+                read_percent=shape.read_percent,
+                mode=MODES[shape.read_mode],
+                existing=[*map(key_of, range(shape.keys))],
+                reads_apart=True,
+            )
         if shape.placement.regions:
             regions = TimedRegions(checker or keys, shape.placement.regions, due_ns)
         load = Load(client, plan, regions or checker or keys, timing=self.timing if own else None)

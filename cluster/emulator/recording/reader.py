@@ -68,11 +68,15 @@ def list_recordings(place: Path) -> list[RunSummary]:
     """Return the runs in a data directory, a recording directory or one file, oldest first."""
     earlier = [
         RunSummary(
-            number, run.header, run.paths[0], 0, sum(path.stat().st_size for path in run.paths),
+            number,
+            run.header,
+            run.paths[0],
+            0,
+            sum(path.stat().st_size for path in run.paths),
             paths=tuple(run.paths),
         )
         for number, run in enumerate(chunk_runs(place)[0], 1)
-    ]  # fmt: skip
+    ]
     found = _open_at(place)
     if found is None:
         return earlier

@@ -82,9 +82,12 @@ class DeviceWatch:
         full = self._full(awaited)
         problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
         self._last = found = Emulation(
-            devices=tuple(devices), busiest=full or next(iter(awaited), None), full=full,
-            late_ms=round(late_ms, 1), host_problem=self._steady(problem or "", now_s),
-        )  # fmt: skip
+            devices=tuple(devices),
+            busiest=full or next(iter(awaited), None),
+            full=full,
+            late_ms=round(late_ms, 1),
+            host_problem=self._steady(problem or "", now_s),
+        )
         if allowed is not None:
             rate, device, copies = allowed.limit
             is_near = (figures.user_bytes_per_s or 0) > rate / 2  # else something else fills it

@@ -149,11 +149,17 @@ class Sweep:
     def encode(self) -> dict[str, Any]:
         """Return the JSON document of `raftdeck tune --sweep --json`."""
         load = self.machine
-        return {"schema": SWEEP_SCHEMA} | asdict(self) | {
-            "emulated": self.is_emulated, "host_limited": self.host_limited,
-            "curves": {name: [*map(_encoded, self.curve(name))] for name in FIGURE_NAMES},
-            "machine": load and asdict(load) | {"saturated": load.is_saturated, "disturbed": load.is_disturbed},
-        }  # fmt: skip
+        return (
+            {"schema": SWEEP_SCHEMA}
+            | asdict(self)
+            | {
+                "emulated": self.is_emulated,
+                "host_limited": self.host_limited,
+                "curves": {name: [*map(_encoded, self.curve(name))] for name in FIGURE_NAMES},
+                "machine": load
+                and asdict(load) | {"saturated": load.is_saturated, "disturbed": load.is_disturbed},
+            }
+        )
 
     def _at(self, value: object) -> list[SweepTurn]:
         return [turn for turn in self.turns if turn.value == value]

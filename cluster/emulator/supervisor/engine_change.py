@@ -135,9 +135,10 @@ class EngineChange:
         try:
             frame = yield from self._operations.fresh_frame()
             if others := [
-                x.node for x in frame.nodes
+                x.node
+                for x in frame.nodes
                 if not (x.fresh and x.snapshot and x.snapshot.map.engine == engine)
-            ]:  # fmt: skip
+            ]:
                 raise UnavailableError(f"it does not run on {frame.names.join(others, ', ')}")
             for group in range(frame.groups if engine == LEDGER else 0):
                 yield from self._begin_ledger(group)

@@ -79,9 +79,16 @@ class EventLog:
         if cause == "user" and node is not None:
             step = step or self.step_of(node)
         event = Event(
-            self._sequence, unix_ms, cause, kind, node, shortened(text, TEXT_BYTES_MAX),
-            effect=shortened(effect, TEXT_BYTES_MAX), step=step, group=group,
-        )  # fmt: skip
+            self._sequence,
+            unix_ms,
+            cause,
+            kind,
+            node,
+            shortened(text, TEXT_BYTES_MAX),
+            effect=shortened(effect, TEXT_BYTES_MAX),
+            step=step,
+            group=group,
+        )
         self._events.append(event)
         return event
 
@@ -131,6 +138,11 @@ class MessageEvents:
 
     def _add(self, notice: Notice, at_us: int) -> None:
         self._events.add(
-            notice.kind, notice.text, cause="system", node=notice.node, effect=notice.effect,
-            group=notice.group, ago_s=max(0.0, cluster_time.unix_s() - at_us / 1e6),
-        )  # fmt: skip
+            notice.kind,
+            notice.text,
+            cause="system",
+            node=notice.node,
+            effect=notice.effect,
+            group=notice.group,
+            ago_s=max(0.0, cluster_time.unix_s() - at_us / 1e6),
+        )

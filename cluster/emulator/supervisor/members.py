@@ -75,9 +75,12 @@ class Members:
     """The nodes of one cluster, as its supervisor wants them. Main thread."""
 
     def __init__(
-        self, spec: ClusterSpec, operations: Operations, create: Callable[[ClusterSpec, int], None],
+        self,
+        spec: ClusterSpec,
+        operations: Operations,
+        create: Callable[[ClusterSpec, int], None],
         remove: Callable[[int], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`create` and `remove` make and forget what the supervisor keeps of a node."""
         self.spec = spec
         self._operations = operations

@@ -136,9 +136,14 @@ class Operations:
             yield from together([self.stop(x) for x in chosen if x not in last])
             chosen = last
         run = {
-            "kill": self.kill, "stop": self.stop, "start": self.start, "restart": self.restart,
-            "pause": self.pause, "resume": self.resume, "lead": self.lead,
-        }[verb]  # fmt: skip
+            "kill": self.kill,
+            "stop": self.stop,
+            "start": self.start,
+            "restart": self.restart,
+            "pause": self.pause,
+            "resume": self.resume,
+            "lead": self.lead,
+        }[verb]
         return (yield from together([run(x) for x in chosen if x in self.processes]))
 
     def _prepare_stop(self, node: int) -> Operation:

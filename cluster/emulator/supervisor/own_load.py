@@ -91,10 +91,16 @@ class OwnLoad:
         self._advance_epoch(knobs)
         recent = self._recent if time.monotonic() < self._reported_s + SILENT_S else LoadFigures()
         return replace(
-            recent, acked=self._acked, lost=self._lost, unchecked=self._unchecked, audits=self._audits,
-            reads=self._reads, stale=self._stale,
-            is_auditing=self._acked > 0 and self._audited != self.epoch, problem=self.stop_reason or recent.problem,
-        )  # fmt: skip
+            recent,
+            acked=self._acked,
+            lost=self._lost,
+            unchecked=self._unchecked,
+            audits=self._audits,
+            reads=self._reads,
+            stale=self._stale,
+            is_auditing=self._acked > 0 and self._audited != self.epoch,
+            problem=self.stop_reason or recent.problem,
+        )
 
     def take(self, args: Mapping[str, Any], knobs: Knobs) -> str:
         """Take a report of the process. Return why the load must stop, if it must."""

@@ -38,8 +38,11 @@ class Supervision:
 
     @classmethod
     def occupy(
-        cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
-    ) -> contextlib.AbstractContextManager[object]:  # fmt: skip
+        cls,
+        spec: ClusterSpec,
+        run_dir: Path,
+        program: NodeProgram,  # noqa: ARG003
+    ) -> contextlib.AbstractContextManager[object]:
         """Hold what the cluster needs beside its directories, as long as it runs. Raises `CommandError`."""
         return contextlib.nullcontext()
 

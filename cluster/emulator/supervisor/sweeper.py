@@ -238,7 +238,7 @@ class Sweeper:
         staying = ("load",) if KNOBS[sweep.knob].part == "hardware" else ("load", sweep.knob)
         yield from self._tune(
             {name: x for name, x in others if name not in staying and not KNOBS[name].needs_restart}
-        )  # fmt: skip
+        )
         yield from self._tune({"load": True, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
         yield from self._until_writing(knobs)

@@ -106,9 +106,13 @@ class Tuning:
         self._timers = self._first_timers = spec.timers_at(slow=False)
         """What the nodes are told. During a change, these are the timers that bridge it."""
         first = Knobs(
-            compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow,
-            **self._timers._asdict(), **texts_of(spec), hardware=preset_of(texts_of(spec)),
-        )  # fmt: skip
+            compression=spec.compression,
+            power_loss=spec.power_loss,
+            rate=SLOW_RATE * spec.slow,
+            **self._timers._asdict(),
+            **texts_of(spec),
+            hardware=preset_of(texts_of(spec)),
+        )
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
         self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
         self._tempo = ""
@@ -369,18 +373,25 @@ class Tuning:
         ):
             self._stretch_told_ms = found.used_ms
             self._operations.events.add(
-                STRETCHED, f"{frame.names(found.node)} raised its {found}", cause="system", node=found.node,
+                STRETCHED,
+                f"{frame.names(found.node)} raised its {found}",
+                cause="system",
+                node=found.node,
                 effect="tune --stretch off prevents this",
-            )  # fmt: skip
+            )
 
     def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:
         self._tell_stretch(frame)
         knobs = replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
         has_writes = knobs.load or any(x.rates and x.rates.writes_per_s for x in frame.nodes)
         return replace(
-            frame, knobs=knobs, load=self._load.figures(knobs), sweep=self.sweeper.shown, write_time=self._times.of(frame),
+            frame,
+            knobs=knobs,
+            load=self._load.figures(knobs),
+            sweep=self.sweeper.shown,
+            write_time=self._times.of(frame),
             machine=self._machine.load() if has_writes else None,
-        )  # fmt: skip
+        )
 
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
@@ -398,10 +409,15 @@ class Tuning:
         if knobs.compression != "none":
             require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
         return replace(
-            first, wal=policy_of(knobs, first.wal), compression=knobs.compression,
-            engine=knobs.engine, power_loss=knobs.power_loss, slow=first.slow or knobs.slow, **timers._asdict(),
+            first,
+            wal=policy_of(knobs, first.wal),
+            compression=knobs.compression,
+            engine=knobs.engine,
+            power_loss=knobs.power_loss,
+            slow=first.slow or knobs.slow,
+            **timers._asdict(),
             **texts_of(knobs),
-        )  # fmt: skip
+        )
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
         """Make knobs the ones with which nodes start, and which frames show."""
@@ -454,9 +470,10 @@ class Tuning:
         self._refusals.clear()
         self._syncing.clear()
         while late := [
-            node for node, process in processes.items()
+            node
+            for node, process in processes.items()
             if node in self._deliveries and process.state is not ProcessState.FROZEN
-        ]:  # fmt: skip
+        ]:
             if time.monotonic() > deadline:
                 if refusals := [self._refusals[node] for node in late if node in self._refusals]:
                     advice = "undo the change, or restart that node"

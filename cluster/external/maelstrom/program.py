@@ -53,8 +53,13 @@ class Program:
     """One running guest."""
 
     def __init__(
-        self, command: Command, disk: HostDisk, children: Descendants, streams: Streams, on_line: OnLine
-    ) -> None:  # fmt: skip
+        self,
+        command: Command,
+        disk: HostDisk,
+        children: Descendants,
+        streams: Streams,
+        on_line: OnLine,
+    ) -> None:
         """Start it. Raises `MistakeError`."""
         self._command, self._children = command, children
         self.excuse = ""

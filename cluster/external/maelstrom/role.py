@@ -82,10 +82,19 @@ class Role:
         assert status is not None
         commit = None if status.commit is msgspec.UNSET else status.commit
         return Claim(
-            self._node, life, at_ms, status.role, status.term, self.vote, commit, status.last,
-            applied=status.applied, voters=self._voters, old_voters=self._old_voters,
+            self._node,
+            life,
+            at_ms,
+            status.role,
+            status.term,
+            self.vote,
+            commit,
+            status.last,
+            applied=status.applied,
+            voters=self._voters,
+            old_voters=self._old_voters,
             are_voters_certain=self.changes_members,
-        )  # fmt: skip
+        )
 
     def group(self) -> GroupSnapshot | None:
         """Return the guest's row for the node table; None before its first status."""
@@ -105,8 +114,18 @@ def group_of(
     commit = claim.commit or 0
     last = commit if claim.last is None else claim.last
     return GroupSnapshot(
-        group=0, role=claim.role, term=claim.term, vote=claim.vote or 0, leader=leader, last=last, commit=commit,
-        applied=commit if claim.applied is None else claim.applied, durable=last, elections=elections,
-        led_at_ns=led_at_ns, voters=tuple(sorted(nodes)) if claim.voters is None else claim.voters,
-        outgoing=claim.old_voters or (), settled=True,
-    )  # fmt: skip
+        group=0,
+        role=claim.role,
+        term=claim.term,
+        vote=claim.vote or 0,
+        leader=leader,
+        last=last,
+        commit=commit,
+        applied=commit if claim.applied is None else claim.applied,
+        durable=last,
+        elections=elections,
+        led_at_ns=led_at_ns,
+        voters=tuple(sorted(nodes)) if claim.voters is None else claim.voters,
+        outgoing=claim.old_voters or (),
+        settled=True,
+    )

@@ -25,8 +25,20 @@ _STRINGS: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"')
 _NO_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 
 MistakeKind = Literal[
-    "start", "init", "silent", "crash", "output", "json", "envelope", "dest", "reply", "status", "flood", "unread", "line"
-]  # fmt: skip
+    "start",
+    "init",
+    "silent",
+    "crash",
+    "output",
+    "json",
+    "envelope",
+    "dest",
+    "reply",
+    "status",
+    "flood",
+    "unread",
+    "line",
+]
 
 
 class MistakeError(Exception):

@@ -137,9 +137,11 @@ class HostDisk:
         """Add the faults and the tracer's figures to a status. The log in `snapshot` counts if it has segments."""
         state, snapshot = self.faults.state(), with_disk_use(snapshot, self.faults.emulated)
         wal = replace(
-            snapshot.wal, faults=state.standing, fault_bites=state.hits,
+            snapshot.wal,
+            faults=state.standing,
+            fault_bites=state.hits,
             fault_bit_ns=-1 if state.hit_ns < 0 else state.hit_ns - self._started_ns,
-        )  # fmt: skip
+        )
         strikes = (*snapshot.strikes, *self.faults.hits().items())
         if self._watched is None:
             return replace(snapshot, wal=wal, strikes=strikes)
@@ -153,10 +155,15 @@ class HostDisk:
         buckets = self._latency_us + Counter(dict(enumerate(wal.sync_latency_us)))
         disk = DiskSnapshot(
             sync_latency_us=tuple(buckets[n] for n in range(max(buckets, default=-1) + 1)),
-            fsyncs=seen.syncs, bytes_written=seen.written_bytes, fsync_p50_ns=p50_ns, fsync_p99_ns=p99_ns,
-            unsynced_bytes=seen.unsynced_bytes, unsynced_names=seen.unsynced_names, doubt=seen.doubt,
+            fsyncs=seen.syncs,
+            bytes_written=seen.written_bytes,
+            fsync_p50_ns=p50_ns,
+            fsync_p99_ns=p99_ns,
+            unsynced_bytes=seen.unsynced_bytes,
+            unsynced_names=seen.unsynced_names,
+            doubt=seen.doubt,
             outside=seen.outside,
-        )  # fmt: skip
+        )
         if wal.segments:
             disk = replace(
                 disk,

@@ -15,10 +15,21 @@ Inode = tuple[int, int]
 NO_INODE: Final[Inode] = (0, 0)
 
 Kind = Literal[
-    "write", "truncate", "allocate",
-    "create", "mkdir", "link", "symlink", "rename", "exchange", "unlink", "rmdir",
-    "sync", "dir-sync", "sync-all",
-]  # fmt: skip
+    "write",
+    "truncate",
+    "allocate",
+    "create",
+    "mkdir",
+    "link",
+    "symlink",
+    "rename",
+    "exchange",
+    "unlink",
+    "rmdir",
+    "sync",
+    "dir-sync",
+    "sync-all",
+]
 RESIZE_KINDS: Final = frozenset({"truncate", "allocate"})
 DATA_KINDS: Final = RESIZE_KINDS | {"write"}
 SYNC_KINDS: Final = frozenset({"sync", "dir-sync", "sync-all"})

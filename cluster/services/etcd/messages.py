@@ -86,13 +86,17 @@ def step_of(sent: Any) -> Step:
 
 def _select_of(sent: Any) -> Select:
     return Select(
-        sent.key, sent.range_end, sent.revision, sent.limit,
+        sent.key,
+        sent.range_end,
+        sent.revision,
+        sent.limit,
         sort_by=named(_SORT_TARGETS, sent.sort_target),
         descending=sent.sort_order == sent.DESCEND,
-        keys_only=sent.keys_only, count_only=sent.count_only,
+        keys_only=sent.keys_only,
+        count_only=sent.count_only,
         modified=(sent.min_mod_revision, sent.max_mod_revision),
         created=(sent.min_create_revision, sent.max_create_revision),
-    )  # fmt: skip
+    )
 
 
 def _limits_before_sorting(sent: Any) -> bool:

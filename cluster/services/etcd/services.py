@@ -161,9 +161,12 @@ class Services:
         """Describe a lease."""
         result = await self._member.ask_about_lease(model.TimeToLive(request.ID, request.keys))
         return pb.LeaseTimeToLiveResponse(
-            header=self._header(result), ID=request.ID, TTL=result.left_s, grantedTTL=result.ttl_s,
+            header=self._header(result),
+            ID=request.ID,
+            TTL=result.left_s,
+            grantedTTL=result.ttl_s,
             keys=[item.key for item in result.items],
-        )  # fmt: skip
+        )
 
     async def LeaseLeases(self, request: Any) -> Any:
         """List the leases, beginning with the one that ends first."""
@@ -264,10 +267,17 @@ class Services:
         errors = [] if state.leader else ["etcdserver: no leader"]
         errors += [f"memberID:{one.member} alarm:{one.kind} " for one in self._alarms(result)]
         return pb.StatusResponse(
-            header=self._header(result), version=VERSION, leader=state.leader, errors=errors,
-            dbSize=result.item_bytes, dbSizeInUse=result.item_bytes, raftTerm=state.term,
-            raftIndex=state.commit, raftAppliedIndex=state.applied, isLearner=node not in state.voters,
-        )  # fmt: skip
+            header=self._header(result),
+            version=VERSION,
+            leader=state.leader,
+            errors=errors,
+            dbSize=result.item_bytes,
+            dbSizeInUse=result.item_bytes,
+            raftTerm=state.term,
+            raftIndex=state.commit,
+            raftAppliedIndex=state.applied,
+            isLearner=node not in state.voters,
+        )
 
     async def Alarm(self, request: Any) -> Any:
         """List, raise or end alarms."""

@@ -130,10 +130,15 @@ def _of_offsets(group: Any, code: int, *, is_old: bool = False) -> Fields:
     if not is_old and code not in _OF_ONE_OFFSET:
         return {"topics": [], "error_code": code}
     part = {"error_code": code, "committed_offset": -1}
-    return {"topics": [
-        {"name": topic.name, "partitions": [{"partition_index": x} | part for x in topic.partition_indexes]}
-        for topic in group.topics or ()
-    ]}  # fmt: skip
+    return {
+        "topics": [
+            {
+                "name": topic.name,
+                "partitions": [{"partition_index": x} | part for x in topic.partition_indexes],
+            }
+            for topic in group.topics or ()
+        ]
+    }
 
 
 def _of_partitions(kind: str, request: Any, code: int) -> Fields:
@@ -142,34 +147,68 @@ def _of_partitions(kind: str, request: Any, code: int) -> Fields:
     match kind:
         case "Produce":
             part = error | {"base_offset": -1}
-            return {"responses": [
-                {"name": topic.name, "partition_responses": [{"index": x.index} | part for x in topic.partition_data]}
-                for topic in request.topic_data
-            ]}  # fmt: skip
+            return {
+                "responses": [
+                    {
+                        "name": topic.name,
+                        "partition_responses": [
+                            {"index": x.index} | part for x in topic.partition_data
+                        ],
+                    }
+                    for topic in request.topic_data
+                ]
+            }
         case "Fetch":
             empty = error | _NO_OFFSETS | {"aborted_transactions": [], "records": b""}
-            return {"responses": [
-                {"topic": topic.topic, "topic_id": topic.topic_id, "partitions": [{"partition_index": x.partition} | empty for x in topic.partitions]}
-                for topic in request.topics
-            ]}  # fmt: skip
+            return {
+                "responses": [
+                    {
+                        "topic": topic.topic,
+                        "topic_id": topic.topic_id,
+                        "partitions": [
+                            {"partition_index": x.partition} | empty for x in topic.partitions
+                        ],
+                    }
+                    for topic in request.topics
+                ]
+            }
         case "AddPartitionsToTxn":
             part = {"partition_error_code": code}
-            return {"results_by_topic_v3_and_below": [
-                {"name": topic.name, "results_by_partition": [{"partition_index": x} | part for x in topic.partitions]}
-                for topic in request.v3_and_below_topics
-            ]}  # fmt: skip
+            return {
+                "results_by_topic_v3_and_below": [
+                    {
+                        "name": topic.name,
+                        "results_by_partition": [
+                            {"partition_index": x} | part for x in topic.partitions
+                        ],
+                    }
+                    for topic in request.v3_and_below_topics
+                ]
+            }
         case "DescribeProducers":
             nobody: Fields = {"error_code": code, "active_producers": []}
-            return {"topics": [
-                {"name": topic.name, "partitions": [{"partition_index": x} | nobody for x in topic.partition_indexes]}
-                for topic in request.topics
-            ]}  # fmt: skip
+            return {
+                "topics": [
+                    {
+                        "name": topic.name,
+                        "partitions": [
+                            {"partition_index": x} | nobody for x in topic.partition_indexes
+                        ],
+                    }
+                    for topic in request.topics
+                ]
+            }
         case "OffsetForLeaderEpoch":
             part = error | {"leader_epoch": -1, "end_offset": -1}
-            return {"topics": [
-                {"topic": topic.topic, "partitions": [{"partition": x.partition} | part for x in topic.partitions]}
-                for topic in request.topics
-            ]}  # fmt: skip
+            return {
+                "topics": [
+                    {
+                        "topic": topic.topic,
+                        "partitions": [{"partition": x.partition} | part for x in topic.partitions],
+                    }
+                    for topic in request.topics
+                ]
+            }
         case "ListOffsets":
             return {"topics": by_partition(request.topics, lambda *_: error | {"offset": -1})}
         case "DeleteRecords":

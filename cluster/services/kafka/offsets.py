@@ -143,7 +143,10 @@ class Offsets:
 
         return {
             "topics": [
-                {"topic": topic.topic, "partitions": [answer(topic.topic, x) for x in topic.partitions]}
+                {
+                    "topic": topic.topic,
+                    "partitions": [answer(topic.topic, x) for x in topic.partitions],
+                }
                 for topic in request.topics
             ]
-        }  # fmt: skip
+        }

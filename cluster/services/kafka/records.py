@@ -198,8 +198,15 @@ class Records:
             codec |= Format.TIMESTAMP_TYPE_MASK if stamp_ms >= 0 else 0
             append = replace(append, codec=codec, is_early=is_early)
             return _Batch(
-                name, part.index, append, successor, header.is_transactional, log, len(records), stamp_ms
-            )  # fmt: skip
+                name,
+                part.index,
+                append,
+                successor,
+                header.is_transactional,
+                log,
+                len(records),
+                stamp_ms,
+            )
         except ClientError as error:
             return _Batch(name, part.index, _refusal(error), successor)
 

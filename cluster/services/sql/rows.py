@@ -89,9 +89,18 @@ def base_rows(batches: Iterable[Batch], partition: int, start: int = 0) -> pa.Ta
     times = pc.max_element_wise(times, 0)  # see TIME_ZERO
     headers = [msgspec.msgpack.encode(x.headers) if x.headers else None for x in records]
     arrays = (
-        pa.repeat(pa.scalar(partition, pa.int32()), len(records)), offsets, times.cast(_TIME), stamps.cast(_TIME),
-        key, value, odd_key, odd_value, headers, column("schema", pa.int64()), epochs,
-    )  # fmt: skip
+        pa.repeat(pa.scalar(partition, pa.int32()), len(records)),
+        offsets,
+        times.cast(_TIME),
+        stamps.cast(_TIME),
+        key,
+        value,
+        odd_key,
+        odd_value,
+        headers,
+        column("schema", pa.int64()),
+        epochs,
+    )
     return pa.table(list(arrays), schema=_BASE)
 
 

@@ -81,10 +81,11 @@ def described(op: Operation) -> str:
     if not steps or (op.f != "txn" and op.f not in _VERBS):
         return printable(str(op))
     words = [
-        f"{verb} {key} {_value(value)}" if verb != "read"
+        f"{verb} {key} {_value(value)}"
+        if verb != "read"
         else f"read {key}" + (f" → {_value(value)}" if is_ok else "")
         for verb, key, value in steps
-    ]  # fmt: skip
+    ]
     where = f", line {op.line}" if op.line else ""
     end = {Status.OK: "", Status.FAIL: ", failed", Status.INFO: ", outcome unknown"}[op.status]
     return printable(f"T{op.number} [{', '.join(words)}] (process {op.process}{where}{end})")

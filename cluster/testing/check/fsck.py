@@ -275,9 +275,10 @@ def _unheld(nodes: list[_Node], holders: list[_Node], size: int) -> Iterator[str
             if not index:
                 continue
             found = [
-                other.name for other in holders
+                other.name
+                for other in holders
                 if group in other.log.groups and _holds(other.log.groups[group], index, term)
-            ]  # fmt: skip
+            ]
             if len(found) + missing <= size // 2:
                 yield (
                     f"group {group}: {node.name} released index {index} of term {term}, which only"

@@ -31,10 +31,28 @@ READS: Final = frozenset(
 )
 """Operations whose value is in the completion."""
 CLIENT_FUNCTIONS: Final = READS | {
-    "write", "w", "put", "cas", "compare-and-set", "append", "txn", "add", "increment", "inc",
-    "decrement", "dec", "enqueue", "transfer", "broadcast", "send", "commit_offsets", "echo",
-    "delete", "unfenced", "commit",
-}  # fmt: skip
+    "write",
+    "w",
+    "put",
+    "cas",
+    "compare-and-set",
+    "append",
+    "txn",
+    "add",
+    "increment",
+    "inc",
+    "decrement",
+    "dec",
+    "enqueue",
+    "transfer",
+    "broadcast",
+    "send",
+    "commit_offsets",
+    "echo",
+    "delete",
+    "unfenced",
+    "commit",
+}
 """Operations that a verdict may depend on, so they are never skipped."""
 _WARNINGS_MAX: Final = 20
 
@@ -186,9 +204,16 @@ class History:
             ranked.append((op.call, began))
             if op.ended != NEVER:
                 ended = Event(
-                    op.process, EventType(op.status.value), op.f, op.result, op.key, op.ret_ns,
-                    op.position, op.error, op.line,
-                )  # fmt: skip
+                    op.process,
+                    EventType(op.status.value),
+                    op.f,
+                    op.result,
+                    op.key,
+                    op.ret_ns,
+                    op.position,
+                    op.error,
+                    op.line,
+                )
                 ranked.append((op.ended, ended))
         ranked.sort(key=lambda pair: pair[0])
         return (event for _, event in ranked)
@@ -223,9 +248,16 @@ def build_history(events: Iterable[Event]) -> History:
                     f" completing this one: {left}"
                 )
             operation = Operation(
-                len(history.operations), event.process, event.f, event.key, event.value, rank,
-                call_ns=event.time, line=event.line, position=event.position,
-            )  # fmt: skip
+                len(history.operations),
+                event.process,
+                event.f,
+                event.key,
+                event.value,
+                rank,
+                call_ns=event.time,
+                line=event.line,
+                position=event.position,
+            )
             open_now[event.process] = operation
             history.operations.append(operation)
         else:
@@ -296,9 +328,14 @@ def _begun_before(history: History, event: Event) -> Operation:
         f"line {event.line}: process {event.process} ends a transaction that has no invocation"
     )
     operation = Operation(
-        len(history.operations), event.process, event.f, event.key, event.value, BEFORE,
+        len(history.operations),
+        event.process,
+        event.f,
+        event.key,
+        event.value,
+        BEFORE,
         line=event.line,
-    )  # fmt: skip
+    )
     history.operations.append(operation)
     return operation
 

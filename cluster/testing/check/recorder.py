@@ -117,9 +117,13 @@ class HistoryRecorder:
         return self._open[process]
 
     def _end(
-        self, process: int, type_: EventType, value: Hashable, position: int | None,
+        self,
+        process: int,
+        type_: EventType,
+        value: Hashable,
+        position: int | None,
         error: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         with self._lock:
             self._write(process, type_, value, position, error)
             del self._open[process]
@@ -128,9 +132,13 @@ class HistoryRecorder:
                 heapq.heappush(self._free, process)
 
     def _write(
-        self, process: int, type_: EventType, value: Hashable, position: int | None = None,
+        self,
+        process: int,
+        type_: EventType,
+        value: Hashable,
+        position: int | None = None,
         error: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         f, key, _ = self._operation(process)
         shown = self._names.get(process, process)
         event = Event(shown, type_, f, value, key, self._clock(), position, error)

@@ -86,9 +86,10 @@ class Cause:
         known = {number: one for number, one in known.items() if number not in recording.failed}
         known |= {one.number: one for one in self._cut.pending.changes}
         self.stored = [
-            one for number, one in sorted(known.items())
+            one
+            for number, one in sorted(known.items())
             if number not in self._damaged and one.kind not in SYNC_KINDS
-        ]  # fmt: skip
+        ]
         before = self._cut.before
         self._struck = [
             x for x in recording.struck if before is None or x.operation.number < before.number

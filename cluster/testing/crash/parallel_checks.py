@@ -100,10 +100,14 @@ class ParallelChecks:
             outside.ask_for_uses(disk.side)
             with given.open("rb") as stdin:
                 process = disk.start(
-                    ["/bin/sh", "-c", self._line], cwd=scratch.directory, stdin=stdin,
-                    stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                    env={**os.environ, **scratch.variables()}, process_group=0,
-                )  # fmt: skip
+                    ["/bin/sh", "-c", self._line],
+                    cwd=scratch.directory,
+                    stdin=stdin,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL,
+                    env={**os.environ, **scratch.variables()},
+                    process_group=0,
+                )
             try:
                 process.wait(self._limit_s)
             except subprocess.TimeoutExpired:

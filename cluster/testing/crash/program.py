@@ -29,10 +29,14 @@ def start_program(
     try:
         with errors.open("ab") as stderr:
             return disk.start(
-                words, cwd=scratch.directory, stdout=stdout, stderr=stderr,
+                words,
+                cwd=scratch.directory,
+                stdout=stdout,
+                stderr=stderr,
                 stdin=subprocess.DEVNULL if stdin is None else stdin,
-                env={**os.environ, **scratch.variables()}, process_group=0,
-            )  # fmt: skip
+                env={**os.environ, **scratch.variables()},
+                process_group=0,
+            )
     except OSError as error:
         advice = "check its path, its permissions and its #! line"
         raise UsageError(f"{words[0]} could not start: {error.strerror}; {advice}") from None

@@ -216,10 +216,19 @@ class _CrashTest:
             left_s = max(plan.limit_s - self._elapsed_s, plan.limit_s / (2 * len(plan.faults)))
             plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
         context = Context(
-            plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
-            self._found, self._notes, self._plan.limit_s, self._gaps,
+            plan,
+            self._seed,
+            self._scratch,
+            self._directory,
+            self._record,
+            self._show,
+            began,
+            self._found,
+            self._notes,
+            self._plan.limit_s,
+            self._gaps,
             self._rule is None or self._rule.relates_files,
-        )  # fmt: skip
+        )
         if self._rule is not None:
             context.see_end = self._rule.see_end
         return context

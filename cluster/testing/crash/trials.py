@@ -139,9 +139,18 @@ class Trials(Closing):
         if doubt := (figures := disk.figures()).doubt:
             raise DoubtError(doubt)
         return Trial(
-            target, targeted_fault.steps, targeted_fault.began, targeted_fault.has_dropped, code, seconds, printed,
-            last_lines_of(self.errors), figures, has_left_children, unwatched_mappings(self.side),
-        )  # fmt: skip
+            target,
+            targeted_fault.steps,
+            targeted_fault.began,
+            targeted_fault.has_dropped,
+            code,
+            seconds,
+            printed,
+            last_lines_of(self.errors),
+            figures,
+            has_left_children,
+            unwatched_mappings(self.side),
+        )
 
     def _wait(
         self,

@@ -126,9 +126,12 @@ class _Shell:
     """It collects the standard output."""
 
     def run(
-        self, words: Sequence[str], limit_s: float, stdin: Path = Path(os.devnull),
+        self,
+        words: Sequence[str],
+        limit_s: float,
+        stdin: Path = Path(os.devnull),
         variables: Mapping[str, str] | None = None,
-    ) -> Ending:  # fmt: skip
+    ) -> Ending:
         command = ["sh", "-c", 'exec "$@" <"$0"', os.fspath(stdin), *words]
         with self.process.running(command, {**self.environment, **(variables or {})}, limit_s):
             while (ending := self.process.wait(TICK_S)) is None:

@@ -219,14 +219,22 @@ _NEED_LOADED_STATE: Final = (
 )
 _TO_COORDINATOR: Final = *_NEED_LOADED_STATE, "SyncGroup", "Heartbeat"
 _TO_EVERY_BROKER: Final = "ListGroups", "ListTransactions"
-_TO_CONTROLLER: Final = "CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"  # fmt: skip
+_TO_CONTROLLER: Final = (
+    "CreateTopics",
+    "DeleteTopics",
+    "CreatePartitions",
+    "AlterConfigs",
+    "IncrementalAlterConfigs",
+)
 _WRITES_AND_FETCH: Final = *KAFKA_WRITES, "Fetch"
 _NOT_LEADER: Final = "NOT_LEADER_OR_FOLLOWER"
 _UNAVAILABLE: Final = "COORDINATOR_NOT_AVAILABLE"
 _TIMED_OUT: Final = "REQUEST_TIMED_OUT"
 _PARTITION: Final = "ReplicaManager.getPartitionOrError"
 _REPLICAS: Final = "Partition.checkEnoughReplicasReachOffset"
-_APPEND: Final = "CoordinatorOperationExceptionHelper and TransactionStateManager.appendTransactionToLog"  # fmt: skip
+_APPEND: Final = (
+    "CoordinatorOperationExceptionHelper and TransactionStateManager.appendTransactionToLog"
+)
 _FORWARDING: Final = "ForwardingManager"
 _IS_TRANSACTIONAL: Final = _has("transactional id")
 

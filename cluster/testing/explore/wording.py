@@ -15,7 +15,18 @@ from cluster.testing.explore.attempt import Attempt, Effect
 from cluster.testing.explore.outcomes import HOUSEKEEPING
 from cluster.testing.explore.plan import POLLS
 
-_ORDINALS: Final = "first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"  # fmt: skip
+_ORDINALS: Final = (
+    "first",
+    "second",
+    "third",
+    "fourth",
+    "fifth",
+    "sixth",
+    "seventh",
+    "eighth",
+    "ninth",
+    "tenth",
+)
 _TIMEOUTS: Final = "ErrTimeout", "REQUEST_TIMED_OUT"
 _EVENTS: Final = {
     "kill": "the leader dies",

@@ -166,8 +166,11 @@ def _for_crashes(
     assert first is not None
     seen = draws.pick(_open_setups(space, state, first))
     setup = replace(
-        setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor), value_bytes=seen.value_bytes
-    )  # fmt: skip
+        setup,
+        settings=seen.settings,
+        rate_factor=max(1, seen.rate_factor),
+        value_bytes=seen.value_bytes,
+    )
     if first.tries != first.hits:
         setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
     points = _worth_trying(state, [x.point for x in crashes if x.kind == kind and x.point], seen)

@@ -140,7 +140,13 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         "seconds_to_cover": _seconds_to_cover(state),
         "shrinking_seconds": round(state.shrunk_s, 1),
         "crash_points": [
-            {"point": x.point, "files": x.files, "activity": x.activity, "tries": x.tries, "hits": x.hits}
+            {
+                "point": x.point,
+                "files": x.files,
+                "activity": x.activity,
+                "tries": x.tries,
+                "hits": x.hits,
+            }
             for x in state.points.values()
         ],
         "left_out": dict(left_out),
@@ -149,7 +155,7 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         "unknown": msgspec.to_builtins(state.doubts),
         "unconfirmed": msgspec.to_builtins(_unconfirmed(state)),
         "failures": msgspec.to_builtins(state.failures),
-    }  # fmt: skip
+    }
 
 
 def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:

@@ -65,9 +65,16 @@ class Space:
     def settings_left(self, excluded: Mapping[str, str]) -> list[str]:
         """Return the settings that can be drawn, each in its first spelling that the server has not refused."""
         known = (
-            next((x for x in self._spellings(name) if not excluded.get(SETTING + x, "").startswith(NO_START)), "")
+            next(
+                (
+                    x
+                    for x in self._spellings(name)
+                    if not excluded.get(SETTING + x, "").startswith(NO_START)
+                ),
+                "",
+            )
             for name in self.settings
-        )  # fmt: skip
+        )
         return [x for x in known if x and SETTING + x not in excluded]
 
     def cutting_settings(self, settings: Sequence[str]) -> list[str] | None:
@@ -113,8 +120,14 @@ class Space:
             if name == _SHORT_LOG:
                 steps = [Step(do=parse_command("tune --kept-bytes 16KiB")), *steps]
         return replace(
-            base, name=NAME, title="A run of a search", seconds=seconds, cluster=shape, workload=traffic, step=tuple(steps)
-        )  # fmt: skip
+            base,
+            name=NAME,
+            title="A run of a search",
+            seconds=seconds,
+            cluster=shape,
+            workload=traffic,
+            step=tuple(steps),
+        )
 
     def plan(self, setup: Setup, scenario: Scenario) -> Plan:
         """Return the plan, whose server has the drawn settings. The user's own options win. Raises `CommandError`."""
@@ -125,8 +138,11 @@ class Space:
             args = [word for one in chosen for word in words_of(one.args)]
             properties = {key: x for one in chosen for key, x in one.properties.items()}
             found = NodeProgram.of_server(
-                server.origin, [*args, *server.args], properties=properties | server.properties, network=server.network
-            )  # fmt: skip
+                server.origin,
+                [*args, *server.args],
+                properties=properties | server.properties,
+                network=server.network,
+            )
             program = dataclasses.replace(program, options={**program.options, **found.options})
         return plan_test(dataclasses.replace(self._request, scenario=scenario, program=program))
 

@@ -157,12 +157,26 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
         plan = replace(plan, machines=(machines,), disk=DiskTimes())
         timers = timers if shape.has_own_timeouts else fitting_timers(hardware)
     return replace(
-        plan, profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
-        nodes=shape.nodes, groups=shape.groups, **timers._asdict(),
-        clients=_CLIENTS, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
-        reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
-        leases=False, lasting=None, stragglers=0,
-    )  # fmt: skip
+        plan,
+        profile="",
+        faults=(),
+        links=LinkProfile(in_order=True),
+        codec=True,
+        nodes=shape.nodes,
+        groups=shape.groups,
+        **timers._asdict(),
+        clients=_CLIENTS,
+        keys=8,
+        operations=FOREVER,
+        operations_min=0,
+        pace_ns=8 * SECOND // RATE,
+        reads=("linearizable",),
+        compaction=CompactionPolicy(20_000, 4_000),
+        virtual_ns_min=0,
+        leases=False,
+        lasting=None,
+        stragglers=0,
+    )
 
 
 class _Waiting(NamedTuple):
@@ -337,9 +351,16 @@ class _SimulatedSystem(SteppedSystem):
         )
         knobs = self._in_force() if self._world.machines.hardware else None
         return ClusterFrame(
-            0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing(),
+            0,
+            now // MS,
+            CLUSTER_ID.hex(),
+            "simulated",
+            0,
+            groups,
+            nodes,
+            faults=self.standing(),
             knobs=knobs,
-        )  # fmt: skip
+        )
 
     def _in_force(self) -> Knobs:
         knobs = replace(self._knobs, nodes=len(self._world.operator.wish))
@@ -404,10 +425,18 @@ class _SimulatedSystem(SteppedSystem):
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
         procedures = {
-            "net": self._ruled, "clock": self._ruled, "storm": self._storm, "churn": self._churn,
-            "restart": self._repeated, "crashloop": self._repeated, "throttle": self._repeated,
-            "remove": self._remove, "replace": self._remove, "lead": self._lead, "promote": self._promote,
-        }  # fmt: skip
+            "net": self._ruled,
+            "clock": self._ruled,
+            "storm": self._storm,
+            "churn": self._churn,
+            "restart": self._repeated,
+            "crashloop": self._repeated,
+            "throttle": self._repeated,
+            "remove": self._remove,
+            "replace": self._remove,
+            "lead": self._lead,
+            "promote": self._promote,
+        }
         procedure = procedures.get(verb.name) or procedures.get(verb.group)
         if fault.given.get("rolling"):
             procedure = self._rolling

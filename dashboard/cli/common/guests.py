@@ -85,34 +85,126 @@ def _share(_: click.Context, __: click.Parameter, text: str | None) -> float | N
 
 
 program_options: Final = all_of(
-    click.option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
-    click.option("--latency", "latency_ms", type=click.IntRange(0, 60_000), metavar="MS", help="With --bin: the mean delay of a message between nodes. [0]"),
-    click.option("--latency-dist", type=click.Choice(get_args(LatencyDist)), help="With --bin: how that delay varies. [constant]"),
-)  # fmt: skip
+    click.option(
+        "--bin",
+        "program",
+        type=click.Path(),
+        metavar="FILE",
+        help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]",
+    ),
+    click.option(
+        "--latency",
+        "latency_ms",
+        type=click.IntRange(0, 60_000),
+        metavar="MS",
+        help="With --bin: the mean delay of a message between nodes. [0]",
+    ),
+    click.option(
+        "--latency-dist",
+        type=click.Choice(get_args(LatencyDist)),
+        help="With --bin: how that delay varies. [constant]",
+    ),
+)
 workload_option: Final = all_of(
-    click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not checked. With --client: the requests of the knob `load`. [none; by the methods of the client]"),
-    click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
-)  # fmt: skip
+    click.option(
+        "--workload",
+        "-w",
+        type=click.Choice(get_args(GuestKind)),
+        help="With --bin: send these requests, which are not checked. With --client: the requests of the knob `load`. [none; by the methods of the client]",
+    ),
+    click.option(
+        "--rate",
+        "workload_rate",
+        type=click.IntRange(1, 1_000_000),
+        metavar="N",
+        help="With --workload: operations per second. [10]",
+    ),
+)
 nemesis_option: Final = all_of(
-    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(NEMESES)}, or a fault that the recipe declares. [none]"),
-    click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults affect, such as app:leader or etcd:random. [chosen at random]"),
-    click.option("--nemesis-peer", metavar="SELECTOR", help="Let network faults affect only the links with these nodes, such as etcd:all. [all]"),
-)  # fmt: skip
+    click.option(
+        "--nemesis",
+        "faults",
+        callback=_nemeses,
+        metavar="LIST",
+        help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(NEMESES)}, or a fault that the recipe declares. [none]",
+    ),
+    click.option(
+        "--nemesis-on",
+        metavar="SELECTOR",
+        help="The nodes that these faults affect, such as app:leader or etcd:random. [chosen at random]",
+    ),
+    click.option(
+        "--nemesis-peer",
+        metavar="SELECTOR",
+        help="Let network faults affect only the links with these nodes, such as etcd:all. [all]",
+    ),
+)
 test_options: Final = all_of(
     nemesis_option,
-    click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [10]"),
-    click.option("--topology", metavar="SHAPE", help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]"),
-    click.option("--availability", "availability_min", callback=_share, metavar="total|SHARE", help="With --bin or --client: the share of the operations that must be served. [not checked]"),
-    click.option("--consistency-models", callback=_words, metavar="LIST", help="With txn-…: what transactions must satisfy, separated by commas. [strict-serializable]"),
-    click.option("--key-count", type=click.IntRange(1), metavar="N", help="With lin-kv, kafka and txn-…: the keys in use at one time."),
-    click.option("--max-txn-length", type=click.IntRange(1), metavar="N", help="With txn-…: the maximum number of operations in a transaction. [4]"),
-    click.option("--max-writes-per-key", type=click.IntRange(1), metavar="N", help="With kafka and txn-…: the writes to a key before a new one replaces it. [16]"),
-    click.option("--retries", is_flag=True, default=None, help="With --bin and lin-kv: clients send requests again, and each must take effect once."),
-    click.option("--settle", "settle_s", type=click.FloatRange(0, 600), metavar="S", help="With --bin or --client: the time that the nodes get to converge or recover after the last fault. [10]"),
-    click.option("--log-stderr", is_flag=True, help="With --bin: show what the nodes print on stderr."),
-    click.option("--log-net-send", is_flag=True, help="With --bin: show messages as they are sent."),
+    click.option(
+        "--nemesis-interval",
+        "interval_s",
+        type=click.FloatRange(0.1, SECONDS_MAX),
+        metavar="S",
+        help="Mean time until such a fault begins or ends. [10]",
+    ),
+    click.option(
+        "--topology",
+        metavar="SHAPE",
+        help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]",
+    ),
+    click.option(
+        "--availability",
+        "availability_min",
+        callback=_share,
+        metavar="total|SHARE",
+        help="With --bin or --client: the share of the operations that must be served. [not checked]",
+    ),
+    click.option(
+        "--consistency-models",
+        callback=_words,
+        metavar="LIST",
+        help="With txn-…: what transactions must satisfy, separated by commas. [strict-serializable]",
+    ),
+    click.option(
+        "--key-count",
+        type=click.IntRange(1),
+        metavar="N",
+        help="With lin-kv, kafka and txn-…: the keys in use at one time.",
+    ),
+    click.option(
+        "--max-txn-length",
+        type=click.IntRange(1),
+        metavar="N",
+        help="With txn-…: the maximum number of operations in a transaction. [4]",
+    ),
+    click.option(
+        "--max-writes-per-key",
+        type=click.IntRange(1),
+        metavar="N",
+        help="With kafka and txn-…: the writes to a key before a new one replaces it. [16]",
+    ),
+    click.option(
+        "--retries",
+        is_flag=True,
+        default=None,
+        help="With --bin and lin-kv: clients send requests again, and each must take effect once.",
+    ),
+    click.option(
+        "--settle",
+        "settle_s",
+        type=click.FloatRange(0, 600),
+        metavar="S",
+        help="With --bin or --client: the time that the nodes get to converge or recover after the last fault. [10]",
+    ),
+    click.option(
+        "--log-stderr", is_flag=True, help="With --bin: show what the nodes print on stderr."
+    ),
+    click.option(
+        "--log-net-send", is_flag=True, help="With --bin: show messages as they are sent."
+    ),
     click.option("--log-net-recv", is_flag=True, help="With --bin: show messages as they arrive."),
-)  # fmt: skip
+)
 
 
 def command_of(given: Mapping[str, Any]) -> list[str] | None:

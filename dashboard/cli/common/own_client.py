@@ -12,11 +12,33 @@ if TYPE_CHECKING:
     from cluster.emulator.supervisor.children.processes import NodeProgram
 
 client_options: Final = all_of(
-    click.option("--client", type=click.Path(), metavar="FILE", help="With --server: your client, which sends the requests. A .py file with a class Client, or any executable (docs/how-to/test-with-a-client.md)."),
-    click.option("--client-option", "client_options", multiple=True, metavar="NAME=VALUE", help="With --client: an argument for its constructor. Repeat it for several."),
-    click.option("--client-python", type=click.Path(), metavar="PATH", help="With --client: the Python or virtual environment that has its libraries. [that of raftdeck]"),
-)  # fmt: skip
-timeout_option: Final = click.option("--client-timeout", "timeout_s", type=click.FloatRange(0, 600, min_open=True), metavar="S", help="With --client or --bin: how long a request may take. [5; lin-kv with --bin: 1]")  # fmt: skip
+    click.option(
+        "--client",
+        type=click.Path(),
+        metavar="FILE",
+        help="With --server: your client, which sends the requests. A .py file with a class Client, or any executable (docs/how-to/test-with-a-client.md).",
+    ),
+    click.option(
+        "--client-option",
+        "client_options",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="With --client: an argument for its constructor. Repeat it for several.",
+    ),
+    click.option(
+        "--client-python",
+        type=click.Path(),
+        metavar="PATH",
+        help="With --client: the Python or virtual environment that has its libraries. [that of raftdeck]",
+    ),
+)
+timeout_option: Final = click.option(
+    "--client-timeout",
+    "timeout_s",
+    type=click.FloatRange(0, 600, min_open=True),
+    metavar="S",
+    help="With --client or --bin: how long a request may take. [5; lin-kv with --bin: 1]",
+)
 
 
 def take_client(

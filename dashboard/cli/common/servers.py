@@ -11,13 +11,28 @@ from dashboard.cli.common.spellings import NODE_ARGUMENTS
 if TYPE_CHECKING:
     from cluster.emulator.supervisor.children.processes import NodeProgram
 
-property_option: Final = click.option("--property", "properties", multiple=True, metavar="NAME=VALUE", help="With --server: add a line to its properties. Repeat it for several.")  # fmt: skip
-network_option: Final = click.option("--network", type=click.Choice(["proxy", "packets"]), help="With --server: connect the nodes through TCP proxies, or give each its own address on a packet switch. Default: as in the recipe, or proxy.")  # fmt: skip
+property_option: Final = click.option(
+    "--property",
+    "properties",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="With --server: add a line to its properties. Repeat it for several.",
+)
+network_option: Final = click.option(
+    "--network",
+    type=click.Choice(["proxy", "packets"]),
+    help="With --server: connect the nodes through TCP proxies, or give each its own address on a packet switch. Default: as in the recipe, or proxy.",
+)
 server_options: Final = all_of(
-    click.option("--server", type=click.Path(), metavar="etcd|kafka|PATH|RECIPE", help="Run a real server as each node (docs/how-to/real-servers.md). Arguments after -- go to it."),
+    click.option(
+        "--server",
+        type=click.Path(),
+        metavar="etcd|kafka|PATH|RECIPE",
+        help="Run a real server as each node (docs/how-to/real-servers.md). Arguments after -- go to it.",
+    ),
     property_option,
     network_option,
-)  # fmt: skip
+)
 
 
 def take_server(given: dict[str, Any]) -> NodeProgram | None:

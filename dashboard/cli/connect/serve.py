@@ -20,18 +20,24 @@ _RIGHTS: Final = {
 @verb("serve", example="raftdeck serve\nraftdeck serve --cluster deck --port 0 --allow-faults")
 @cluster_option
 @click.option(
-    "--port", type=click.IntRange(0, 65_535), default=8000, metavar="PORT",
+    "--port",
+    type=click.IntRange(0, 65_535),
+    default=8000,
+    metavar="PORT",
     help="Port on 127.0.0.1. 0: any free port. [8000]",
-)  # fmt: skip
+)
 @click.option(
     "--allow-faults",
     is_flag=True,
     help="Also print an address whose visitors can cause faults, set marks, and see the logs and files of nodes.",
 )
 @click.option(
-    "--tabs", type=click.IntRange(1, 64), default=8, metavar="N",
+    "--tabs",
+    type=click.IntRange(1, 64),
+    default=8,
+    metavar="N",
     help="Maximum number of open tabs of each address. Each one is a process. [8]",
-)  # fmt: skip
+)
 def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None:
     """Show the dashboard of a running cluster in a browser, until Ctrl-C.
 

@@ -28,10 +28,12 @@ from dashboard.cli.common.screens import (
 @click.argument("name", required=False, metavar="[CLUSTER]", shell_complete=completers.clusters)
 @cluster_option
 @click.option(
-    "--replay", metavar="RUN", shell_complete=completers.clusters,
+    "--replay",
+    metavar="RUN",
+    shell_complete=completers.clusters,
     help="Open a recording instead of a running cluster: a cluster's name, NAME@2 for the second of"
     " its runs, a data directory, or one file.",
-)  # fmt: skip
+)
 @click.option("--readonly", is_flag=True, help="Only watch: no key changes the cluster.")
 @ascii_option
 @light_option
@@ -40,9 +42,11 @@ from dashboard.cli.common.screens import (
     "--hz", type=click.IntRange(1, 30), metavar="N", help="Updates per second. [10; over ssh 4]"
 )
 @click.option(
-    "--shots", type=click.Path(path_type=Path, file_okay=False, exists=True), default=Path(),
+    "--shots",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    default=Path(),
     help="Directory for screenshots. [the working directory]",
-)  # fmt: skip
+)
 def dash(
     name: str | None,
     cluster: str | None,

@@ -107,9 +107,17 @@ def kv() -> None:
 @cluster_option
 @json_option
 def put(
-    key: str, value: str | None, path: Path | None, *, timeout: float | None, cluster: str | None,
-    lease: int, as_json: bool, explain: bool = False, yes: bool = False,
-) -> None:  # fmt: skip
+    key: str,
+    value: str | None,
+    path: Path | None,
+    *,
+    timeout: float | None,
+    cluster: str | None,
+    lease: int,
+    as_json: bool,
+    explain: bool = False,
+    yes: bool = False,
+) -> None:
     """Set KEY to VALUE, to a file's content, or to standard input. Prints the new revision."""
     from node.kv.model import Put
     from node.kv.outcomes import Outcome
@@ -163,9 +171,15 @@ def delete(
 @cluster_option
 @json_option
 def cas(
-    key: str, values: tuple[str, ...], absent: bool, *, timeout: float | None, cluster: str | None,
-    as_json: bool, yes: bool = False,
-) -> None:  # fmt: skip
+    key: str,
+    values: tuple[str, ...],
+    absent: bool,
+    *,
+    timeout: float | None,
+    cluster: str | None,
+    as_json: bool,
+    yes: bool = False,
+) -> None:
     """Set KEY to VALUE, but only if its value is EXPECTED now.
 
     With --absent: set KEY only if it does not exist. If the condition is not met, raftdeck prints
@@ -202,9 +216,17 @@ def cas(
 @cluster_option
 @json_option
 def get(
-    key: str, mode: ReadMode | None, local: bool, node: str | None, *, timeout: float | None,
-    revision: int | None, cluster: str | None, as_json: bool, prefix: bool,
-) -> None:  # fmt: skip
+    key: str,
+    mode: ReadMode | None,
+    local: bool,
+    node: str | None,
+    *,
+    timeout: float | None,
+    revision: int | None,
+    cluster: str | None,
+    as_json: bool,
+    prefix: bool,
+) -> None:
     """Print the value of KEY. Exits with 1 if KEY does not exist."""
     from cluster.client.types import GetResult
     from node.kv.model import Select

@@ -282,9 +282,12 @@ for _command in (grant, renew, revoke, show, list_leases):
 @click.argument("name")
 @click.argument("command", nargs=-1)
 @click.option(
-    "--ttl", type=click.IntRange(model.TTL_S_MIN, 86_400), default=10, metavar="S",
+    "--ttl",
+    type=click.IntRange(model.TTL_S_MIN, 86_400),
+    default=10,
+    metavar="S",
     help="If this process dies, the lock is free after S seconds. [10]",
-)  # fmt: skip
+)
 @click.option(
     "--wait",
     type=float,

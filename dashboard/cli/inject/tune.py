@@ -58,9 +58,10 @@ _knob_options = all_of(
 )
 @_knob_options
 @click.option(
-    "--sweep", metavar="KNOB=A,B,C",
+    "--sweep",
+    metavar="KNOB=A,B,C",
     help="Measure the load at these values in alternating runs, and then restore the knob. Separate values that have commas by |. `stop` ends a running sweep.",
-)  # fmt: skip
+)
 @click.option(
     "--rounds",
     "sweep_rounds",

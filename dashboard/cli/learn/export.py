@@ -90,13 +90,21 @@ class _Part(NamedTuple):
     help="Columns and rows of the animation or picture. [120x36]",
 )
 @click.option(
-    "--hz", type=click.FloatRange(0.1, 30), default=5.0, metavar="N",
+    "--hz",
+    type=click.FloatRange(0.1, 30),
+    default=5.0,
+    metavar="N",
     help="Frames per second of the animation. [5]",
-)  # fmt: skip
+)
 @click.option(
-    "-i", "--idle-time-limit", "idle_s", type=click.FloatRange(0), default=0.0, metavar="S",
+    "-i",
+    "--idle-time-limit",
+    "idle_s",
+    type=click.FloatRange(0),
+    default=0.0,
+    metavar="S",
     help="Players shorten longer pauses to S seconds; 0: never. [0]",
-)  # fmt: skip
+)
 @click.option("--svg", type=click.Path(path_type=Path), metavar="FILE", help="Write a picture.")
 @click.option(
     "--at",

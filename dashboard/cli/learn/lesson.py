@@ -55,20 +55,37 @@ if TYPE_CHECKING:
 @click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
 @click.option("--present", is_flag=True, help="Show a lesson or track to a class, as slides.")
 @click.option(
-    "--from", "start", type=click.IntRange(min=1), metavar="N",
+    "--from",
+    "start",
+    type=click.IntRange(min=1),
+    metavar="N",
     help="Begin at this slide. [where you left the lesson; with --auto: 1]",
-)  # fmt: skip
+)
 @click.option("--slides", is_flag=True, help="List the slides of the lesson, with their numbers.")
 @click.option("--light", is_flag=True, help="With --present: start with the light theme.")
 @click.option("--large", is_flag=True, help="With --present: start with the large view.")
 @click.option(
-    "--data", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    "--data",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
     help="Directory for temporary files, on the disk to be measured. [the state directory]",
-)  # fmt: skip
+)
 @click.option(
-    "--copy", type=click.Choice(["skeleton", "skeleton-js", "skeleton-go", "reference", "full", "quorums", "read-write", "gossip"]),
+    "--copy",
+    type=click.Choice(
+        [
+            "skeleton",
+            "skeleton-js",
+            "skeleton-go",
+            "reference",
+            "full",
+            "quorums",
+            "read-write",
+            "gossip",
+        ]
+    ),
     help="Write this node of the track own-raft, or this example of a lesson, into the current directory.",
-)  # fmt: skip
+)
 @json_option
 def lesson_command(
     name: str | None,

@@ -78,16 +78,19 @@ def print_lessons(lessons: Sequence[Lesson]) -> None:
         }
 
     pieces = [piece for lesson in lessons for piece in lesson.pieces()]
-    print_json({
-        "schema": "raftdeck.lessons/1",
-        "course": [
-            row(one) | {"parts": [part.name for part in one.parts], "done": is_finished(one, done)}
-            for one in lessons
-        ],
-        "lessons": [row(piece) for piece in pieces],
-        "tracks": [track_row(name) for name in tracks()],
-        "scripts": [{"name": name, "title": title} for name, title in chaos_scripts().items()],
-    })  # fmt: skip
+    print_json(
+        {
+            "schema": "raftdeck.lessons/1",
+            "course": [
+                row(one)
+                | {"parts": [part.name for part in one.parts], "done": is_finished(one, done)}
+                for one in lessons
+            ],
+            "lessons": [row(piece) for piece in pieces],
+            "tracks": [track_row(name) for name in tracks()],
+            "scripts": [{"name": name, "title": title} for name, title in chaos_scripts().items()],
+        }
+    )
 
 
 def chosen(

@@ -43,9 +43,12 @@ SETTLE_US: Final = 1_000_000
 @click.option("--profile", metavar="NAME", help="The profile of --seed, as for raftdeck sim.")
 @click.option("--node", "nodes", multiple=True, metavar="nN", help="Only from or to this node.")
 @click.option(
-    "--kind", "kinds", multiple=True, metavar="KIND",
+    "--kind",
+    "kinds",
+    multiple=True,
+    metavar="KIND",
     help="Only this kind and its replies, such as vote, append, sync or heartbeats.",
-)  # fmt: skip
+)
 @click.option("-g", "--group", type=click.IntRange(0), metavar="N", help="Only this Raft group.")
 @click.option("--unfold", is_flag=True, help="Print every heartbeat and append on its own line.")
 @cluster_option

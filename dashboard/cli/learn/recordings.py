@@ -35,9 +35,12 @@ s is far behind  ? silent."""
 )
 @run_argument
 @click.option(
-    "--speed", type=click.FloatRange(0), default=0.0, metavar="X",
+    "--speed",
+    type=click.FloatRange(0),
+    default=0.0,
+    metavar="X",
     help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
-)  # fmt: skip
+)
 @group_option
 @json_option
 def replay(run: str, speed: float, group: int, as_json: bool) -> None:
@@ -136,10 +139,14 @@ def ls(cluster: str | None, as_json: bool) -> None:
         note("nothing is recorded; a cluster records unless it is started with --no-record")
         return
     rows = [
-        [f"{name}@{run.number}", _moment(run.header.started_unix_ms), f"{run.bytes / 1e6:.1f}",
-         str(place)]
+        [
+            f"{name}@{run.number}",
+            _moment(run.header.started_unix_ms),
+            f"{run.bytes / 1e6:.1f}",
+            str(place),
+        ]
         for name, place, run in found
-    ]  # fmt: skip
+    ]
     click.echo(aligned(["RUN", "BEGAN (UTC)", "MB", "DATA"], rows, frozenset({"MB"})))
 
 

@@ -60,18 +60,26 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
 )
 @flag("--quick", "Only `goals`, 3 nodes, short rounds: a minute.")
 @click.option(
-    "--only", "parts", multiple=True, metavar="PART",
-    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers", "writers", "hardware")),
+    "--only",
+    "parts",
+    multiple=True,
+    metavar="PART",
+    type=click.Choice(
+        ("goals", "matrix", "written", "state", "start", "peers", "writers", "hardware")
+    ),
     help="Run only this part; may be given more than once.",
-)  # fmt: skip
+)
 @flag(
     "--peers",
     "Add the part `peers` (needs the extra `peers`), and etcd in `writers` (needs etcd-benchmark).",
 )
 @click.option(
-    "--row", "rows", multiple=True, metavar="NAME",
+    "--row",
+    "rows",
+    multiple=True,
+    metavar="NAME",
     help="Run only this row of `hardware`, such as far-puts; may be given more than once.",
-)  # fmt: skip
+)
 @amount_option(
     "--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]", metavar="S"
 )
@@ -642,9 +650,12 @@ def failover_command(*, thesis: bool = False, planned: bool = False, **options: 
     "--seed", "first", type=int, default=1, metavar="N", help="Seed of the scenarios. [1]"
 )
 @click.option(
-    "--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR",
+    "--out",
+    type=click.Path(path_type=Path),
+    default="raftdeck-runs",
+    metavar="DIR",
     help="Where each run gets its report. [raftdeck-runs]",
-)  # fmt: skip
+)
 @open_to_option
 @json_option
 def peers_command(out: Path, first: int, *, chaos: bool, **options: Any) -> int:
@@ -687,9 +698,11 @@ def sim_command(**options: Any) -> int:
 )
 @amount_option("--scale", 0.001, 100, "Multiply the usual sizes by this factor. [1]", metavar="X")
 @click.option(
-    "--python", type=click.Path(path_type=Path, exists=True, dir_okay=False, executable=True), metavar="FILE",
+    "--python",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False, executable=True),
+    metavar="FILE",
     help="Measure the raftdeck that is installed for this Python. [this raftdeck]",
-)  # fmt: skip
+)
 @open_to_option
 @report_options
 def wide_command(**options: Any) -> int:
@@ -708,9 +721,11 @@ def wide_command(**options: Any) -> int:
 @flag("--quick", "One round: under a minute.")
 @count_option("--operations", least=100, text="Operations in the checked history. [100000]")
 @click.option(
-    "--labelled", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIR",
+    "--labelled",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    metavar="DIR",
     help="Also check the histories that DIR/VERDICTS.tsv names.",
-)  # fmt: skip
+)
 @json_option
 def check_bench_command(**options: Any) -> int:
     """Measure how long it takes to check 100,000 operations over 100 keys, with each method.

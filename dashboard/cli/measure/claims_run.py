@@ -91,9 +91,14 @@ class Runner:
         with tempfile.TemporaryFile(dir=self.directory) as output:
             # With its own process group, the child gets one signal at a Ctrl-C: ours.
             child = subprocess.Popen(
-                [*self.program, *words], cwd=self.directory, env=module_environment(),
-                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE, process_group=0,
-            )  # fmt: skip
+                [*self.program, *words],
+                cwd=self.directory,
+                env=module_environment(),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.PIPE,
+                process_group=0,
+            )
             timer, line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
             assert child.stderr is not None
             try:

@@ -42,10 +42,20 @@ def _check_readable(*paths: str) -> None:
 @verb("convert", example="raftdeck wal convert ./data/n1 n1.cwal")
 @click.argument("source", metavar="DIR|FILE", type=click.Path(exists=True))
 @click.argument("target", metavar="TARGET", type=click.Path())
-@click.option("--copy", "copies", multiple=True, metavar="FILE", type=_FILE,
-              help="A copy of FILE. Entries that are damaged in FILE are read from it.")  # fmt: skip
-@click.option("--group", type=int, metavar="N",
-              help="Only for DIR: write the data of this group, decompressed.")  # fmt: skip
+@click.option(
+    "--copy",
+    "copies",
+    multiple=True,
+    metavar="FILE",
+    type=_FILE,
+    help="A copy of FILE. Entries that are damaged in FILE are read from it.",
+)
+@click.option(
+    "--group",
+    type=int,
+    metavar="N",
+    help="Only for DIR: write the data of this group, decompressed.",
+)
 @click.option(
     "--salvage", is_flag=True, help="Only for FILE: convert the entries before the first damage."
 )

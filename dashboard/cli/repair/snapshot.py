@@ -152,9 +152,11 @@ def _print_logs(manifest: Manifest, losses: list[Loss]) -> None:
 @file_argument
 @click.option("--name", metavar="NAME", help="Name of the new cluster. [the old one]")
 @click.option(
-    "--data", type=click.Path(path_type=Path), metavar="DIR",
+    "--data",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
     help="Its data directory. It must not exist, or be empty. [as for `up`]",
-)  # fmt: skip
+)
 @click.option("-n", "--nodes", type=int, metavar="N", help="Number of nodes. [as many as before]")
 @json_option
 def restore(

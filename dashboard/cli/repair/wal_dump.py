@@ -196,15 +196,27 @@ def _indexes(ctx: click.Context, option: click.Parameter, value: str | None) -> 
 def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
     options = (
         click.option("--group", type=int, metavar="N", help="Only the records of one group."),
-        click.option("--index", "indexes", metavar="N[-[M]]", callback=_indexes,
-                     help="Only this index, or this range of indexes."),
+        click.option(
+            "--index",
+            "indexes",
+            metavar="N[-[M]]",
+            callback=_indexes,
+            help="Only this index, or this range of indexes.",
+        ),
         click.option("--key", metavar="KEY", help="Only the operations on this key."),
-        click.option("--kind", "kinds", metavar="KIND", multiple=True,
-                     type=click.Choice(KINDS, case_sensitive=False),
-                     help="Only this kind of operation or frame, such as put, vote or truncate. Repeatable."),
-        click.option("--frames", is_flag=True, help="Print one line per frame, and decode nothing."),
+        click.option(
+            "--kind",
+            "kinds",
+            metavar="KIND",
+            multiple=True,
+            type=click.Choice(KINDS, case_sensitive=False),
+            help="Only this kind of operation or frame, such as put, vote or truncate. Repeatable.",
+        ),
+        click.option(
+            "--frames", is_flag=True, help="Print one line per frame, and decode nothing."
+        ),
         hex_option,
-    )  # fmt: skip
+    )
     for option in reversed(options):
         function = option(function)
     return function
@@ -242,10 +254,20 @@ def _refuse_damage(logs: Sequence[Log]) -> None:
 )
 @directories_argument
 @_filter_options
-@click.option("--from", "start", metavar="POSITION", default="0", callback=_position,
-              help="Start at SEGMENT[:BYTE].")  # fmt: skip
-@click.option("--limit", type=click.IntRange(min=1), metavar="N",
-              help="Stop after N frames; with several logs, after N indexes.")  # fmt: skip
+@click.option(
+    "--from",
+    "start",
+    metavar="POSITION",
+    default="0",
+    callback=_position,
+    help="Start at SEGMENT[:BYTE].",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Stop after N frames; with several logs, after N indexes.",
+)
 @json_option
 def dump(**options: Any) -> None:
     """Print the entries of a log in words, or several logs side by side.
@@ -304,8 +326,15 @@ def _dump_document(directory: str, frames: Iterator[Document]) -> None:
 
 @verb("tail", example="raftdeck wal tail -f leader\nraftdeck wal tail all -n 5")
 @directories_argument
-@click.option("-n", "--lines", "count", type=click.IntRange(0, 100_000), default=10, metavar="N",
-              help="Start with the N newest frames; with several logs, indexes. [10]")  # fmt: skip
+@click.option(
+    "-n",
+    "--lines",
+    "count",
+    type=click.IntRange(0, 100_000),
+    default=10,
+    metavar="N",
+    help="Start with the N newest frames; with several logs, indexes. [10]",
+)
 @click.option("-f", "--follow", is_flag=True, help="Print new frames as they come, until Ctrl-C.")
 @click.option("--idle", type=float, metavar="S", help="Stop after S seconds without a new frame.")
 @_filter_options

@@ -573,10 +573,17 @@ def create(
         "within": "join",
     }
     view = View(
-        name, kinds[sizes[0]], (source,) if join is None else (source, join), options[sizes[0]], options["every"] or 0,
-        _names(options["by"]) or (), tuple((x[1].lower(), x[2]) for x in parsed if x), options["lateness"],
-        ahead_ms=options["ahead"], drops_late=options["drop_late"],
-    )  # fmt: skip
+        name,
+        kinds[sizes[0]],
+        (source,) if join is None else (source, join),
+        options[sizes[0]],
+        options["every"] or 0,
+        _names(options["by"]) or (),
+        tuple((x[1].lower(), x[2]) for x in parsed if x),
+        options["lateness"],
+        ahead_ms=options["ahead"],
+        drops_late=options["drop_late"],
+    )
     with _admin(options) as admin:
         from cluster.services.sql.source import first_columns
         from cluster.services.sql.views import create_view

@@ -52,10 +52,22 @@ def _alterable(function: Any) -> Any:
             raise click.BadParameter("give `all`, or a list such as n1,n2,n4") from None
 
     for option in (
-        click.option("--retain-bytes", type=NATURAL, metavar="B", help="Trim each partition to about B bytes. 0: never."),
-        click.option("--retain-s", type=NATURAL, metavar="S", help="Trim records after S seconds. 0: never."),
-        click.option("--nodes", callback=nodes, metavar="LIST", help="The nodes that store records: n1,n2,n4 or all."),
-    ):  # fmt: skip
+        click.option(
+            "--retain-bytes",
+            type=NATURAL,
+            metavar="B",
+            help="Trim each partition to about B bytes. 0: never.",
+        ),
+        click.option(
+            "--retain-s", type=NATURAL, metavar="S", help="Trim records after S seconds. 0: never."
+        ),
+        click.option(
+            "--nodes",
+            callback=nodes,
+            metavar="LIST",
+            help="The nodes that store records: n1,n2,n4 or all.",
+        ),
+    ):
         function = option(function)
     return function
 
@@ -416,5 +428,24 @@ def dlog() -> None:
     """Write and read distributed logs (docs/explanation/dlog.md)."""
 
 
-for _verb in (create, ls, describe, produce, consume, seal, trim, compact, alter, split, merge, rm, forget, schema, coordinator, ids, groups, transactions):  # fmt: skip
+for _verb in (
+    create,
+    ls,
+    describe,
+    produce,
+    consume,
+    seal,
+    trim,
+    compact,
+    alter,
+    split,
+    merge,
+    rm,
+    forget,
+    schema,
+    coordinator,
+    ids,
+    groups,
+    transactions,
+):
     dlog.add_command(_verb)

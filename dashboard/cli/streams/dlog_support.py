@@ -24,16 +24,25 @@ Options = Mapping[str, Any]
 NATURAL: Final = click.IntRange(0, 1 << 53)
 log_argument: Final = click.argument("name", metavar="LOG")
 partitions_option: Final = click.option(
-    "-p", "--partition", "partitions", type=click.IntRange(0, PARTITIONS_MAX - 1), multiple=True, metavar="P", help="Only this partition."
-)  # fmt: skip
+    "-p",
+    "--partition",
+    "partitions",
+    type=click.IntRange(0, PARTITIONS_MAX - 1),
+    multiple=True,
+    metavar="P",
+    help="Only this partition.",
+)
 
 
 def common(function: Any) -> Any:
     """Add the options that all verbs have."""
     return click.option(
-        "--timeout", type=click.FloatRange(0, min_open=True), default=TIMEOUT_S, metavar="S",
+        "--timeout",
+        type=click.FloatRange(0, min_open=True),
+        default=TIMEOUT_S,
+        metavar="S",
         help=f"Give up after S seconds without an answer. [{TIMEOUT_S:g}]",
-    )(cluster_option(json_option(function)))  # fmt: skip
+    )(cluster_option(json_option(function)))
 
 
 @contextlib.contextmanager

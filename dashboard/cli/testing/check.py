@@ -76,13 +76,16 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
 )
 @click.option("--format", "format_", type=click.Choice(FORMATS), help="Format of FILE. [detected]")
 @click.option(
-    "--by", type=click.Choice(("auto", "witness", "zones", "wgl")), default="auto",
+    "--by",
+    type=click.Choice(("auto", "witness", "zones", "wgl")),
+    default="auto",
     help="Method to check linearizability. [auto: the fastest that applies]",
-)  # fmt: skip
+)
 @click.option(
-    "--consistency", type=click.Choice(LEVELS),
+    "--consistency",
+    type=click.Choice(LEVELS),
     help="Level that transactions must satisfy. [as the first line says, or strict-serializable]",
-)  # fmt: skip
+)
 @click.option(
     "--total",
     type=int,
@@ -90,13 +93,19 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
     help="Sum of all accounts, for the model bank. [as in the first read]",
 )
 @click.option(
-    "--timeout", type=click.FloatRange(min=0, min_open=True), default=600.0, metavar="S",
+    "--timeout",
+    type=click.FloatRange(min=0, min_open=True),
+    default=600.0,
+    metavar="S",
     help="After S seconds the verdict is unknown. [600]",
-)  # fmt: skip
+)
 @click.option(
-    "--memory", type=click.IntRange(min=1), default=4096, metavar="MIB",
+    "--memory",
+    type=click.IntRange(min=1),
+    default=4096,
+    metavar="MIB",
     help="Above this much memory the verdict is unknown. [4096]",
-)  # fmt: skip
+)
 @click.option(
     "--html",
     type=click.Path(path_type=Path),
@@ -104,14 +113,23 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
     help="Write a page that shows the failure.",
 )
 @click.option(
-    "--export", type=(click.Choice(EXPORTS), click.Path(path_type=Path)), multiple=True,
-    metavar="FORMAT FILE", help=f"Also write the history as {', '.join(EXPORTS)}.",
-)  # fmt: skip
+    "--export",
+    type=(click.Choice(EXPORTS), click.Path(path_type=Path)),
+    multiple=True,
+    metavar="FORMAT FILE",
+    help=f"Also write the history as {', '.join(EXPORTS)}.",
+)
 @json_option
 def check(
-    file: Path, model: str | None, format_: str | None, *, html: Path | None,
-    export: tuple[tuple[str, Path], ...], as_json: bool, **chosen: Any,
-) -> int:  # fmt: skip
+    file: Path,
+    model: str | None,
+    format_: str | None,
+    *,
+    html: Path | None,
+    export: tuple[tuple[str, Path], ...],
+    as_json: bool,
+    **chosen: Any,
+) -> int:
     """Check the history of requests in FILE: pass, fail or unknown. `-` is standard input.
 
     FILE is JSON (ours, elle-cli's, Porcupine-style), Jepsen's EDN, or the log text of jepsen.util.
@@ -185,18 +203,28 @@ def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Ru
 
 
 def _check_history(
-    file: Path, model: str | None, format_: str | None, chosen: dict[str, Any],
-    export: tuple[tuple[str, Path], ...], *, budget: Budget,
-) -> tuple[dict[str, Any], History, Judgement]:  # fmt: skip
+    file: Path,
+    model: str | None,
+    format_: str | None,
+    chosen: dict[str, Any],
+    export: tuple[tuple[str, Path], ...],
+    *,
+    budget: Budget,
+) -> tuple[dict[str, Any], History, Judgement]:
     """Read, export and judge, all within the budget."""
     from cluster.testing.check.budget import OutOfBudgetError
     from cluster.testing.check.history import History, HistoryError
     from cluster.testing.check.judge import judge, undecided
 
     document: dict[str, Any] = {
-        "schema": CHECK_SCHEMA, "file": str(file), "model": model, "verdict": "unknown",
-        "operations": None, "checks": [], "warnings": [],
-    }  # fmt: skip
+        "schema": CHECK_SCHEMA,
+        "file": str(file),
+        "model": model,
+        "verdict": "unknown",
+        "operations": None,
+        "checks": [],
+        "warnings": [],
+    }
     history, read_s = History(), None
     budget.doing = lambda: f"opening {file}"
     try:

@@ -32,17 +32,44 @@ _LOG_EVERY_S: Final = 15.0
     "raftdeck crash-test --setup 'echo old > f' --check ./verify.sh -- python save.py",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- PROGRAM ...")
-@click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files count as synced.")  # fmt: skip
-@click.option("--fault", "faults", multiple=True, default=["powercut"], metavar="powercut|full|error", help="Cut the power before each disk operation, fill the disk from each one on, or fail each one once. Can be repeated. [powercut]")  # fmt: skip
-@click.option("--check", metavar="LINE", help="Shell command that checks the directory after each fault. Its stdin is what the program had printed; after an error, $RAFTDECK_EXIT_CODE is how it ended. Exit code 0 means that the files are correct, and 10 that the program does not start. Any other code means lost data. [each file of the setup has either its complete old or its complete new content]")  # fmt: skip
+@click.option(
+    "--setup",
+    metavar="LINE",
+    help="Shell command that fills the directory first. Its files count as synced.",
+)
+@click.option(
+    "--fault",
+    "faults",
+    multiple=True,
+    default=["powercut"],
+    metavar="powercut|full|error",
+    help="Cut the power before each disk operation, fill the disk from each one on, or fail each one once. Can be repeated. [powercut]",
+)
+@click.option(
+    "--check",
+    metavar="LINE",
+    help="Shell command that checks the directory after each fault. Its stdin is what the program had printed; after an error, $RAFTDECK_EXIT_CODE is how it ended. Exit code 0 means that the files are correct, and 10 that the program does not start. Any other code means lost data. [each file of the setup has either its complete old or its complete new content]",
+)
 @click.option(
     "--disposable",
     multiple=True,
     metavar="GLOB",
     help="Files or directories that may be lost, such as caches and logs. Can be repeated.",
 )
-@click.option("--model", type=click.Choice(["strict", "ext4"]), default="strict", help="What a power cut may lose: all unsynced data, or only what ext4 can lose. [strict]")  # fmt: skip
-@click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"The verdict is unknown if all faults take longer. A run of the program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip
+@click.option(
+    "--model",
+    type=click.Choice(["strict", "ext4"]),
+    default="strict",
+    help="What a power cut may lose: all unsynced data, or only what ext4 can lose. [strict]",
+)
+@click.option(
+    "--time-limit",
+    "limit_s",
+    type=click.FloatRange(1, SECONDS_MAX),
+    default=TIME_LIMIT_S,
+    metavar="S",
+    help=f"The verdict is unknown if all faults take longer. A run of the program gets half of this time. [{TIME_LIMIT_S:g}]",
+)
 @results.seed_option
 @results.out_option
 @results.junit_option
@@ -60,11 +87,15 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     from cluster.testing.crash.run import run_crash_test
 
     plan = Plan(
-        command=command, check=given["check"], setup=given["setup"], model=given["model"],
-        faults=faults_of(given["faults"]), limit_s=given["limit_s"],
+        command=command,
+        check=given["check"],
+        setup=given["setup"],
+        model=given["model"],
+        faults=faults_of(given["faults"]),
+        limit_s=given["limit_s"],
         disposable=patterns_of(given["disposable"]),
         stdin=None if sys.__stdin__ is None or os.isatty(0) else 0,
-    )  # fmt: skip
+    )
 
     def run(seed: int) -> RunResult:
         with _progress_bar() as show:

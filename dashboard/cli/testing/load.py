@@ -100,10 +100,22 @@ KEYS_MAX: Final = 10_000_000
 @cluster_option
 @json_option
 def load(
-    seconds: float | None, ops: int | None, *, rate: float | None, outstanding: int | None,
-    reads: int | None, keys: int, value_bytes: int, source: Path | None, bulk: int,
-    history: Path | None, timeout: float, mode: ReadMode | None, cluster: str | None, as_json: bool,
-) -> None:  # fmt: skip
+    seconds: float | None,
+    ops: int | None,
+    *,
+    rate: float | None,
+    outstanding: int | None,
+    reads: int | None,
+    keys: int,
+    value_bytes: int,
+    source: Path | None,
+    bulk: int,
+    history: Path | None,
+    timeout: float,
+    mode: ReadMode | None,
+    cluster: str | None,
+    as_json: bool,
+) -> None:
     """Write and read continuously; print the rate and the latency of acknowledged operations.
 
     Exits with 0 if the cluster acknowledged at least one operation, with 6 if it acknowledged none.

@@ -16,8 +16,20 @@ from dashboard.cli.common.output_option import output_option
 if TYPE_CHECKING:
     from cluster.testing.chaos.report.result import RunResult
 
-seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
-out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip
+seed_option: Final = click.option(
+    "--seed",
+    "first",
+    type=click.IntRange(0, 1 << 62),
+    metavar="N",
+    help="Seed for every random choice. [random]",
+)
+out_option: Final = click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    default="raftdeck-runs",
+    metavar="DIR",
+    help="Where each run gets its directory. [raftdeck-runs]",
+)
 junit_option: Final = output_option("--junit", JUNIT, "Also write the verdicts as JUnit XML.")
 
 

@@ -32,36 +32,113 @@ _OF_EXPLORE: Final = "setup", "check", "without", "fault", "keep_going"
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
     click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
-    click.option("--registry", is_flag=True, help="Also serve a schema registry, at $SCHEMA_REGISTRY_URL."),
-    click.option("--server", type=click.Path(), metavar="etcd|kafka|PATH|RECIPE", help="Run a real server as each node (docs/how-to/real-servers.md)."),
-    click.option("--server-arg", "arguments", multiple=True, metavar="WORD", help="With --server: pass this argument to it. Repeat it for several."),
+    click.option(
+        "--registry", is_flag=True, help="Also serve a schema registry, at $SCHEMA_REGISTRY_URL."
+    ),
+    click.option(
+        "--server",
+        type=click.Path(),
+        metavar="etcd|kafka|PATH|RECIPE",
+        help="Run a real server as each node (docs/how-to/real-servers.md).",
+    ),
+    click.option(
+        "--server-arg",
+        "arguments",
+        multiple=True,
+        metavar="WORD",
+        help="With --server: pass this argument to it. Repeat it for several.",
+    ),
     servers.property_option,
     servers.network_option,
-    click.option("--nodes", "--node-count", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes. [3, or the scenario's]"),
+    click.option(
+        "--nodes",
+        "--node-count",
+        "-n",
+        "size",
+        type=click.IntRange(1, NODES_MAX),
+        metavar="N",
+        help="Number of nodes. [3, or the scenario's]",
+    ),
     *map(setting_option, _SETTINGS),
     hardware_options,
-)  # fmt: skip
+)
 _fault_options: Final = all_of(
     guests.nemesis_option,
-    click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean length of such a fault, and the minimum time between two. [2 to 12: long enough for a failover]"),
-    click.option("--scenario", metavar="NAME|FILE", shell_complete=completers.scenarios, help="Run the steps of this scenario once (see: raftdeck test --list)."),
-    click.option("--seconds", "length", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help="Stretch the scenario to this length."),
-)  # fmt: skip
+    click.option(
+        "--nemesis-interval",
+        "interval_s",
+        type=click.FloatRange(0.1, SECONDS_MAX),
+        metavar="S",
+        help="Mean length of such a fault, and the minimum time between two. [2 to 12: long enough for a failover]",
+    ),
+    click.option(
+        "--scenario",
+        metavar="NAME|FILE",
+        shell_complete=completers.scenarios,
+        help="Run the steps of this scenario once (see: raftdeck test --list).",
+    ),
+    click.option(
+        "--seconds",
+        "length",
+        type=click.FloatRange(1, SECONDS_MAX),
+        metavar="S",
+        help="Stretch the scenario to this length.",
+    ),
+)
 _explore_options: Final = all_of(
-    click.option("--explore", is_flag=True, help="Repeat the command, once for each fault at each of its requests (docs/how-to/explore.md)."),
-    click.option("--setup", default="", metavar="LINE", help="A shell command that runs before the command, without faults."),
-    click.option("--check", default="", metavar="LINE", help="A shell command that checks each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
-    click.option("--without", default="", metavar="FAULT,…", help="Leave out these faults, such as kill or expire-lease."),
-    click.option("--fault", default="", metavar="LINE", help="Try only this fault of an earlier failure, up to ten times."),
-    click.option("--keep-going", is_flag=True, help="Try all faults, and group the failures by their cause."),
-)  # fmt: skip
+    click.option(
+        "--explore",
+        is_flag=True,
+        help="Repeat the command, once for each fault at each of its requests (docs/how-to/explore.md).",
+    ),
+    click.option(
+        "--setup",
+        default="",
+        metavar="LINE",
+        help="A shell command that runs before the command, without faults.",
+    ),
+    click.option(
+        "--check",
+        default="",
+        metavar="LINE",
+        help="A shell command that checks each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]",
+    ),
+    click.option(
+        "--without",
+        default="",
+        metavar="FAULT,…",
+        help="Leave out these faults, such as kill or expire-lease.",
+    ),
+    click.option(
+        "--fault",
+        default="",
+        metavar="LINE",
+        help="Try only this fault of an earlier failure, up to ten times.",
+    ),
+    click.option(
+        "--keep-going", is_flag=True, help="Try all faults, and group the failures by their cause."
+    ),
+)
 _run_options: Final = all_of(
-    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600; with --explore, 1800]"),
+    click.option(
+        "--time-limit",
+        "--timeout",
+        "limit_s",
+        type=click.FloatRange(0.1, SECONDS_MAX),
+        metavar="S",
+        help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600; with --explore, 1800]",
+    ),
     results.seed_option,
-    click.option("--repeat", type=click.IntRange(1), default=1, metavar="N", help="Run with N seeds in a row, each on a new cluster. [1]"),
+    click.option(
+        "--repeat",
+        type=click.IntRange(1),
+        default=1,
+        metavar="N",
+        help="Run with N seeds in a row, each on a new cluster. [1]",
+    ),
     results.out_option,
     results.junit_option,
-)  # fmt: skip
+)
 
 
 @verb(
@@ -150,9 +227,13 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     elif given["arguments"]:
         raise UsageError("--server-arg is for a real server; name it with --server")
     request = TestRequest(
-        scenario=given["scenario"], overrides=overrides, program=server, settings=settings, command=command,
+        scenario=given["scenario"],
+        overrides=overrides,
+        program=server,
+        settings=settings,
+        command=command,
         limit_s=given["limit_s"] or (EXPLORE_S if given["explore"] else _LIMIT_S),
-    )  # fmt: skip
+    )
     plan = plan_test(request, note)
     if overrides.interval_s and not plan.scenario.nemesis.faults:
         raise UsageError("--nemesis-interval needs kinds of faults; name them with --nemesis")

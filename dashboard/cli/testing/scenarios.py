@@ -145,7 +145,7 @@ if TYPE_CHECKING:
 @guests.test_options
 @on_option("the nodes")
 @json_option
-def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
+def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:
     """Run scenarios: faults on a real cluster under load. Check each run and write its report.
 
     An option replaces what the scenario's file says, but --nemesis adds to its steps and its mix.

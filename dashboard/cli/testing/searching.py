@@ -43,10 +43,14 @@ def _limit_of(wanted: Sequence[str], given: Mapping[str, Any], request: TestRequ
     """Return the seconds of the search. Raises `UsageError`."""
     own = request.overrides
     others = {
-        "the scenario": wanted, "--seconds": own.seconds, "--repeat": given["repeat"] > 1,
+        "the scenario": wanted,
+        "--seconds": own.seconds,
+        "--repeat": given["repeat"] > 1,
         "the --nemesis options": own.faults or own.interval_s or own.on or own.peer,
-        "--simulated": request.is_simulated, "--cluster": request.cluster, "--on": request.on,
-    }  # fmt: skip
+        "--simulated": request.is_simulated,
+        "--cluster": request.cluster,
+        "--on": request.on,
+    }
     if names := [name for name, value in others.items() if value]:
         raise UsageError(
             f"--search draws its own runs on new nodes of this machine; leave out {' and '.join(names)}"
@@ -112,7 +116,7 @@ def _left_out(state: State, space: Space) -> dict[str, str]:
         **{x: "it never took effect" for x, hits in state.effects.items() if not hits},
         **space.left_out,
         **state.excluded,
-    }  # fmt: skip
+    }
 
 
 def _write(state: State, space: Space, directory: Path, junit: Path | None) -> None:

@@ -27,9 +27,18 @@ if TYPE_CHECKING:
 
 LIMIT_S: Final = 600
 options: Final = all_of(
-    click.option("--shrink", is_flag=True, help="After a failure, remove steps, time and clients by running again, and write a folder for a bug report."),
-    click.option("--shrink-seconds", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help=f"With --shrink: begin no run after this time, and keep the best so far. With --search: for each failure, by default a tenth of the search. [{LIMIT_S}]"),
-)  # fmt: skip
+    click.option(
+        "--shrink",
+        is_flag=True,
+        help="After a failure, remove steps, time and clients by running again, and write a folder for a bug report.",
+    ),
+    click.option(
+        "--shrink-seconds",
+        type=click.FloatRange(1, SECONDS_MAX),
+        metavar="S",
+        help=f"With --shrink: begin no run after this time, and keep the best so far. With --search: for each failure, by default a tenth of the search. [{LIMIT_S}]",
+    ),
+)
 
 
 def limit_of(given: Mapping[str, Any]) -> float:
@@ -137,10 +146,15 @@ def shrink_first(
         lines.append(f"before you share it, look for secrets in {', '.join(packed.unchecked)}")
     show("\n        ".join(lines))
     shrunk = {
-        "folder": str(folder), "report": str(report), "check": best.finding.judge,
-        "faults": len(best.scenario.faults), "complete": best.is_complete,
-        "repeats": len(best.repeats), "failures": sum(best.repeats), "interrupted": best.is_interrupted,
-    }  # fmt: skip
+        "folder": str(folder),
+        "report": str(report),
+        "check": best.finding.judge,
+        "faults": len(best.scenario.faults),
+        "complete": best.is_complete,
+        "repeats": len(best.repeats),
+        "failures": sum(best.repeats),
+        "interrupted": best.is_interrupted,
+    }
     return {"shrunk": shrunk}
 
 

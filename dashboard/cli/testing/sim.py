@@ -41,9 +41,12 @@ _MARKS_SEEDS: Final = 500
 """In so many seeds every mark must have come."""
 
 _PROFILE: Final = click.option(
-    "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
+    "--profile",
+    type=click.Choice(PROFILES),
+    default=DEFAULT_PROFILE,
+    show_default=True,
     help="How a cluster is generated: lite (short and uniform), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (leaders fail), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, NICs and regions).",
-)  # fmt: skip
+)
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
 )
@@ -51,9 +54,12 @@ _CRASH_POINTS: Final = click.option(
     "--crash-points", is_flag=True, help="Instead: stop one node at one operation of its disk."
 )
 _OUT: Final = click.option(
-    "--out", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
-    default=Path("raftdeck-sim"), help="Where failing seeds are kept after shrinking. [raftdeck-sim]",
-)  # fmt: skip
+    "--out",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    default=Path("raftdeck-sim"),
+    help="Where failing seeds are kept after shrinking. [raftdeck-sim]",
+)
 _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
 
@@ -86,13 +92,17 @@ def sim() -> None:
     "--fail-fast", is_flag=True, help="Stop soon after the first seed that fails, and keep only it."
 )
 @click.option(
-    "--resume", type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
+    "--resume",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
     help="Save the progress in FILE, and continue from it.",
-)  # fmt: skip
+)
 @click.option(
-    "--corpus", type=click.Path(path_type=Path), metavar="FILE",
+    "--corpus",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
     help="Run the seeds in FILE first. Save new seeds that increase coverage.",
-)  # fmt: skip
+)
 @sim_guests.program_options
 @on_option("the seeds")
 @json_option
@@ -283,9 +293,11 @@ def replay_command(
 @_STORY
 @_PROFILE
 @click.option(
-    "--record", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    "--record",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
     help="Only write the recording to DIR; open it with: raftdeck dash --replay DIR.",
-)  # fmt: skip
+)
 @sim_guests.program_options
 def watch_command(story: str, profile: Profile, *, record: Path | None, **options: Any) -> None:
     """Show one seed or schedule on the dashboard."""

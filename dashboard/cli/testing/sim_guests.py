@@ -65,28 +65,85 @@ def _refuse(_: click.Context, option: click.Parameter, value: str | None) -> Non
 
 
 program_options: Final = all_of(
-    _option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
-    _option("--workload", "-w", type=NameOrFile(get_args(GuestKind)), metavar="NAME|FILE.py", help="With --bin: what the clients do. [lin-kv]"),
-    _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 to 5]"),
-    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut, members; or none. [all that fit the workload]"),
-    _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to this percentage too fast or too slow; at most 90. [0]"),
-    _option("--majority", is_flag=True, help="With --bin: fail if a bare majority of the nodes makes no progress. [only if a status shows elections]"),
-    _option("--ordered-links", is_flag=True, help="With --bin: each link delivers its messages in order and at most once, as TCP does. Faults can still lose them."),
+    _option(
+        "--bin",
+        "program",
+        type=click.Path(),
+        metavar="FILE",
+        help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]",
+    ),
+    _option(
+        "--workload",
+        "-w",
+        type=NameOrFile(get_args(GuestKind)),
+        metavar="NAME|FILE.py",
+        help="With --bin: what the clients do. [lin-kv]",
+    ),
+    _option(
+        "--nodes",
+        "--node-count",
+        "-n",
+        type=click.IntRange(1, GUESTS_MAX),
+        metavar="N",
+        help="With --bin: the number of nodes. [3 to 5]",
+    ),
+    _option(
+        "--nemesis",
+        metavar="LIST",
+        help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut, members; or none. [all that fit the workload]",
+    ),
+    _option(
+        "--clock-drift",
+        type=int,
+        metavar="PERCENT",
+        help="With --bin: each node's clock runs up to this percentage too fast or too slow; at most 90. [0]",
+    ),
+    _option(
+        "--majority",
+        is_flag=True,
+        help="With --bin: fail if a bare majority of the nodes makes no progress. [only if a status shows elections]",
+    ),
+    _option(
+        "--ordered-links",
+        is_flag=True,
+        help="With --bin: each link delivers its messages in order and at most once, as TCP does. Faults can still lose them.",
+    ),
     _option("--rate", type=click.FloatRange(0, 1000, min_open=True), metavar="N", help=_AS_IN_TEST),
-    *(_option(flag, help=_AS_IN_TEST) for flag in ("--concurrency", "--topology", "--consistency-models")),
-    *(_option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
+    *(
+        _option(flag, help=_AS_IN_TEST)
+        for flag in ("--concurrency", "--topology", "--consistency-models")
+    ),
+    *(
+        _option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST)
+        for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")
+    ),
     _option("--retries", is_flag=True, default=None, help=_AS_IN_TEST),
-    *(_option(flag, hidden=True, expose_value=False, callback=_refuse, help=why) for flag, why in _OF_REAL_TIME.items()),
-)  # fmt: skip
+    *(
+        _option(flag, hidden=True, expose_value=False, callback=_refuse, help=why)
+        for flag, why in _OF_REAL_TIME.items()
+    ),
+)
 log_options: Final = all_of(
-    _option("--log-stderr", is_flag=True, help="With --bin: also show what the nodes print on stderr."),
-    _option("--log-net-send", is_flag=True, help="With --bin: also show messages as they are sent."),
+    _option(
+        "--log-stderr", is_flag=True, help="With --bin: also show what the nodes print on stderr."
+    ),
+    _option(
+        "--log-net-send", is_flag=True, help="With --bin: also show messages as they are sent."
+    ),
     _option("--log-net-recv", is_flag=True, help="With --bin: also show messages as they arrive."),
-)  # fmt: skip
+)
 debugger_options: Final = all_of(
-    _option("--debugger", is_flag=True, help="With --bin: let a node stop for any time, show its stderr at once, and open pdb at Python's breakpoint()."),
-    _option("--attach", metavar="NODE", help="Like --debugger, and each start of this node waits until you have attached a debugger."),
-)  # fmt: skip
+    _option(
+        "--debugger",
+        is_flag=True,
+        help="With --bin: let a node stop for any time, show its stderr at once, and open pdb at Python's breakpoint().",
+    ),
+    _option(
+        "--attach",
+        metavar="NODE",
+        help="Like --debugger, and each start of this node waits until you have attached a debugger.",
+    ),
+)
 
 
 def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:

@@ -93,9 +93,13 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     counts = f"{states.up} up" if states.up or not late else ""
     stopped = sum(bool(x.process.planned) and not x.process.state.alive for x in frame.nodes)
     for number, word in (
-        (states.frozen, "frozen"), (states.down - stopped, "down"), (states.silent - late, "silent"),
-        (late, "late"), (states.starting, "starting"), (stopped, "stopped"),
-    ):  # fmt: skip
+        (states.frozen, "frozen"),
+        (states.down - stopped, "down"),
+        (states.silent - late, "silent"),
+        (late, "late"),
+        (states.starting, "starting"),
+        (stopped, "stopped"),
+    ):
         counts += f" {number} {word}" if number else ""
     left: list[Span] = []
     if view.readonly and view.mode != "replay":

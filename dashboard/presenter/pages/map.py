@@ -115,9 +115,12 @@ def _warning(frame: ClusterFrame, view: View, width: int) -> list[Row]:
 
 def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
     columns = (
-        Column("key", "left", width_max=width // 3), Column("revision"), Column("lease"),
-        Column("size"), Column("value", "left"),
-    )  # fmt: skip
+        Column("key", "left", width_max=width // 3),
+        Column("revision"),
+        Column("lease"),
+        Column("size"),
+        Column("value", "left"),
+    )
     lines: list[list[Span | str]] = [
         [
             (escaped(one.key), "strong"),

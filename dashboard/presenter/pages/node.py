@@ -303,8 +303,11 @@ def _wal(seen: cells.Seen) -> Values:
         ("total written", byte_size(wal.bytes_written + records.written_bytes)),
         ("total entries", count(wal.entries + records.written_records)),
         ("total fsyncs", count(wal.fsyncs + records.fsyncs)),
-        ("torn tail", f"{wal.torn_tail_bytes:,} bytes cut at the start" if wal.torn_tail_bytes else "none"),
-    ]  # fmt: skip
+        (
+            "torn tail",
+            f"{wal.torn_tail_bytes:,} bytes cut at the start" if wal.torn_tail_bytes else "none",
+        ),
+    ]
 
 
 def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> list[Row]:
@@ -323,13 +326,21 @@ def _network(part: NodeFrame, width: int) -> list[Row]:
     columns = [Column("socket", "left"), Column("received"), Column("sent")]
     columns.append(Column("frames in / out", optional=True))
     lines = [
-        (one.lane, byte_size(one.bytes_in), byte_size(one.bytes_out), f"{one.frames_in:,} / {one.frames_out:,}")
+        (
+            one.lane,
+            byte_size(one.bytes_in),
+            byte_size(one.bytes_out),
+            f"{one.frames_in:,} / {one.frames_out:,}",
+        )
         for one in traffic.lanes
-    ]  # fmt: skip
+    ]
     counts = {
-        "dropped frames": traffic.dropped, "malformed frames": traffic.malformed,
-        "foreign frames": traffic.foreign, "client requests": traffic.client_requests, "acks": traffic.acks,
-    }  # fmt: skip
+        "dropped frames": traffic.dropped,
+        "malformed frames": traffic.malformed,
+        "foreign frames": traffic.foreign,
+        "client requests": traffic.client_requests,
+        "acks": traffic.acks,
+    }
     totals = labelled([(label, count(number)) for label, number in counts.items()], width - 1)
     return [*table(columns, lines, width), *totals]
 

@@ -198,9 +198,16 @@ class Faults:
         names = self.operations.spec.names
         verb = replace(verb, counts=self._injector.counts(verb))
         fault = Running(
-            self._number, verb, nodes, request.options, seed, now, cluster_time.unix_ms(), names=names,
+            self._number,
+            verb,
+            nodes,
+            request.options,
+            seed,
+            now,
+            cluster_time.unix_ms(),
+            names=names,
             step=request.step,
-        )  # fmt: skip
+        )
         tables = self._injector.procedures, self._procedures
         procedure = next(x[key] for key in (verb.name, verb.group) for x in tables if key in x)
         self._running[fault.number] = fault, procedure(self, fault)

@@ -93,9 +93,13 @@ class CatchUpWatch:
         life.way = way = _way(node, replace(report, began_ns=began_ns), life.unseen)
         if way.is_over:
             self._events.add(
-                CAUGHT_UP, f"{NUMBERED(node)} {time_text(way)}", cause="system", node=node,
-                effect=fetched_text(way), ago_s=max(0, cluster_time.unix_s() - way.began_unix_ms / 1000 - way.seconds),
-            )  # fmt: skip
+                CAUGHT_UP,
+                f"{NUMBERED(node)} {time_text(way)}",
+                cause="system",
+                node=node,
+                effect=fetched_text(way),
+                ago_s=max(0, cluster_time.unix_s() - way.began_unix_ms / 1000 - way.seconds),
+            )
 
     def of(self, process: NodeProcess) -> CatchUp | None:
         """Return the present or last return of a node's process."""

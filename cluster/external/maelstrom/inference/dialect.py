@@ -126,9 +126,10 @@ def _reported_voters(names: Collection[str], messages: Sequence[Sent]) -> set[fr
     statuses = [x.fields for x in messages if x.dest == RAFTDECK and b'voters"' in x.body]
     lists = (x.get(name) for x in statuses for name in ("voters", "old_voters"))
     found = {
-        frozenset(each) for each in lists
+        frozenset(each)
+        for each in lists
         if each and type(each) is list and all(type(x) is str and x in names for x in each)
-    }  # fmt: skip
+    }
     is_shared = any(
         x.get("voters") for x in statuses if x.get("role") not in ("leader", "candidate")
     )

@@ -33,9 +33,14 @@ _VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS
 
 
 def run_command(
-    plan: Plan, seed: int, directory: Path, tell: Callable[[str], None], *, stdout: int = STDOUT,
+    plan: Plan,
+    seed: int,
+    directory: Path,
+    tell: Callable[[str], None],
+    *,
+    stdout: int = STDOUT,
     repeat: str = "",
-) -> RunResult:  # fmt: skip
+) -> RunResult:
     """Run the command beside a new cluster, and write the report into `directory`. For the main thread.
 
     Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.

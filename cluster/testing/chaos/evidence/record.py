@@ -312,9 +312,13 @@ class Evidence:
             count = sum(r.fields["left_out"] if r.sequence == _MIDDLE else 1 for r in middle)
             summary = f"the report does not keep the next {count:,} records"
             gap = MessageRecord(
-                sequence=_MIDDLE, at_us=middle[0].at_us, kind=GAP, sender="", summary=summary,
+                sequence=_MIDDLE,
+                at_us=middle[0].at_us,
+                kind=GAP,
+                sender="",
+                summary=summary,
                 fields={"left_out": count},
-            )  # fmt: skip
+            )
             kept = [*kept[:half], gap, *kept[1 - half :]]
         self.messages = kept
 

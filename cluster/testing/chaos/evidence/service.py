@@ -22,10 +22,12 @@ SETTLED_S: Final = 2.0
 _OF_THE_DATA: Final = tuple(
     error_name(code)
     for code in (
-        ErrorCode.KEY_DOES_NOT_EXIST, ErrorCode.KEY_ALREADY_EXISTS, ErrorCode.PRECONDITION_FAILED,
+        ErrorCode.KEY_DOES_NOT_EXIST,
+        ErrorCode.KEY_ALREADY_EXISTS,
+        ErrorCode.PRECONDITION_FAILED,
         ErrorCode.TXN_CONFLICT,
     )
-)  # fmt: skip
+)
 
 
 def is_served(attempt: Attempt) -> bool:

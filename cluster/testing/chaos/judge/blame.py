@@ -30,7 +30,16 @@ WARNED: Final = "warning"
 _SPLITTING: Final = ("net-", "pause")
 """These lose data only through a failover, so they are blamed only for lost writes of their own time."""
 _OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
-_NO_LOSS: Final = ("failed-add", "failed-send", "G1a", "G1b", "internal", "invented", "unexpected", "unwritten")  # fmt: skip
+_NO_LOSS: Final = (
+    "failed-add",
+    "failed-send",
+    "G1a",
+    "G1b",
+    "internal",
+    "invented",
+    "unexpected",
+    "unwritten",
+)
 """No loss of data explains these anomalies."""
 _LOSSES: Final = ("lost", "lost-write")
 _UNORDERED: Final = ("stale", "not-linearizable")

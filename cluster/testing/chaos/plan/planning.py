@@ -94,9 +94,15 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
     if cluster is not None and scenario.cluster.hold:
         raise UsageError(f"{scenario.name} begins with empty logs, so it needs its own cluster")
     return Plan(
-        scenario=scenario, program=program, bin=request.bin, cluster=cluster, settings=_settings(scenario, request),
-        command=request.command, limit_s=request.limit_s, notes=notes,
-    )  # fmt: skip
+        scenario=scenario,
+        program=program,
+        bin=request.bin,
+        cluster=cluster,
+        settings=_settings(scenario, request),
+        command=request.command,
+        limit_s=request.limit_s,
+        notes=notes,
+    )
 
 
 def _settings(scenario: Scenario, request: TestRequest) -> dict[str, Any]:

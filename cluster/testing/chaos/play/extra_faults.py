@@ -302,10 +302,15 @@ class ExtraFaults:
             return Fault(ACTIONS_BY_COMMAND[_SEPARATING[kind]], selector)
         _, fault = next(
             draw_faults(
-                kind, scenario.cluster.nodes, evidence.seed + number, interval_s=1, seconds=3,
-                names=evidence.names, target=scenario.kind,
+                kind,
+                scenario.cluster.nodes,
+                evidence.seed + number,
+                interval_s=1,
+                seconds=3,
+                names=evidence.names,
+                target=scenario.kind,
             )
-        )  # fmt: skip
+        )
         if kind in NEMESES and kind not in (*_SEPARATING, *ENDING):
             selector = "all"  # the drawn nodes may have no traffic
         return fault.at(selector or fault.selector)

@@ -109,10 +109,14 @@ class KafkaTransport(Transport):
         else:
             self._admin.create(topic, partitions)
         self._member = KafkaConsumer(
-            bootstrap_servers=self._servers, group_id=topic, isolation_level="read_committed",
-            enable_auto_commit=False, auto_offset_reset="earliest", session_timeout_ms=SESSION_MS,
+            bootstrap_servers=self._servers,
+            group_id=topic,
+            isolation_level="read_committed",
+            enable_auto_commit=False,
+            auto_offset_reset="earliest",
+            session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=200,
-        )  # fmt: skip
+        )
         self._open.callback(self._member.close, timeout_ms=TIMEOUT_MS)
         self._positions = _Positions(self._member)
         self._member.subscribe([topic], listener=self._positions)
@@ -134,9 +138,12 @@ class KafkaTransport(Transport):
     def _producer_for(self, name: str) -> Any:
         if name not in self._producers:
             self._producers[name] = AbruptProducer(
-                bootstrap_servers=self._servers, transactional_id=name, transaction_timeout_ms=SESSION_MS,
-                request_timeout_ms=TIMEOUT_MS, max_block_ms=SESSION_MS,
-            )  # fmt: skip
+                bootstrap_servers=self._servers,
+                transactional_id=name,
+                transaction_timeout_ms=SESSION_MS,
+                request_timeout_ms=TIMEOUT_MS,
+                max_block_ms=SESSION_MS,
+            )
             self._producers[name].init_transactions()
         return self._producers[name]
 
@@ -192,9 +199,11 @@ class KafkaTransport(Transport):
         unread = {(partition, offset, number) for partition, offset, _, _, number in rows}
         try:
             consumer = KafkaConsumer(
-                bootstrap_servers=self._servers, isolation_level="read_committed",
-                auto_offset_reset="earliest", consumer_timeout_ms=SESSION_MS,
-            )  # fmt: skip
+                bootstrap_servers=self._servers,
+                isolation_level="read_committed",
+                auto_offset_reset="earliest",
+                consumer_timeout_ms=SESSION_MS,
+            )
             with contextlib.closing(consumer):
                 consumer.assign(list({TopicPartition(self._topic, row[0]) for row in unread}))
                 while unread and (record := next(consumer, None)):

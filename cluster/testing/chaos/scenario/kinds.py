@@ -8,9 +8,19 @@ SECONDS_MAX: Final = 3_600
 """At the default rate that makes a million operations. The judges need 2 GB for them."""
 LatencyDist = Literal["constant", "uniform", "exponential"]
 NemesisKind = Literal[
-    "partition", "kill", "pause", "delay", "loss", "duplicate", "one-way", "powercut",
-    "client-cut", "client-hang", "client-delay", "client-one-way",
-]  # fmt: skip
+    "partition",
+    "kill",
+    "pause",
+    "delay",
+    "loss",
+    "duplicate",
+    "one-way",
+    "powercut",
+    "client-cut",
+    "client-hang",
+    "client-delay",
+    "client-one-way",
+]
 NEMESES: Final[tuple[str, ...]] = get_args(NemesisKind)
 """Any other word of `--nemesis` names a fault that a recipe declares."""
 OF_LINKS: Final = ("partition", "delay", "loss", "duplicate", "one-way")

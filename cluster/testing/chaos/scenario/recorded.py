@@ -102,8 +102,11 @@ def recorded_scenario(
     steps = [_placed(x.step, round((x.unix_ms - zero_ms) / 1000, 2), seconds) for x in drafts]
     traffic = _own_traffic(recording, first) or _traffic(first, steps)
     scenario = Scenario(
-        f"The faults and knobs of cluster {name}", seconds=seconds, cluster=shape, workload=traffic,
-    )  # fmt: skip
+        f"The faults and knobs of cluster {name}",
+        seconds=seconds,
+        cluster=shape,
+        workload=traffic,
+    )
     return scenario.with_only([*_first_knobs(first, shape), *steps]).noting(*notes)
 
 

@@ -140,9 +140,18 @@ class ScenarioCluster(_Table, frozen=True):
     def settings(self) -> dict[str, Any]:
         """Return the fields of `ClusterSpec` that the keys choose for each node. A lesson uses this too."""
         same = (
-            "latency_ms", "latency_dist", "groups", "engine", "slow", "realistic", "failover_ms", "hold",
-            "pre_vote", "append_batches", "power_loss",
-        )  # fmt: skip
+            "latency_ms",
+            "latency_dist",
+            "groups",
+            "engine",
+            "slow",
+            "realistic",
+            "failover_ms",
+            "hold",
+            "pre_vote",
+            "append_batches",
+            "power_loss",
+        )
         size = self.segment_kib << 10
         return {
             **{key: getattr(self, key) for key in same},

@@ -229,9 +229,11 @@ class MessageWorkload(Workload):
     def _ask(self, client: Client, request: Request) -> Routine[Outcome]:
         """Send a request, and record its invocation and its outcome."""
         process = self._recorder.invoke(
-            request.body["type"], request.key, freeze(request.argument),
+            request.body["type"],
+            request.key,
+            freeze(request.argument),
             name=f"{client.name}@{client.node}",
-        )  # fmt: skip
+        )
         outcome = self._answer(client, request, (yield from self._call(client, request)))
         if outcome.error is None:
             self._recorder.ok(process, freeze(outcome.value))

@@ -150,9 +150,12 @@ def _availability(
     count = len(paced)
     share = (count - len(unserved)) / max(1, count)
     latencies = quantiles_ms(
-        [op.ret_ns - op.call_ns for op in ordinary
-         if _is_served(op) and op.ret_ns is not None and op.call_ns is not None]
-    )  # fmt: skip
+        [
+            op.ret_ns - op.call_ns
+            for op in ordinary
+            if _is_served(op) and op.ret_ns is not None and op.call_ns is not None
+        ]
+    )
     served = count - len(unserved)
     statuses = {f: dict(Counter(op.status.value for op in ops)) for f, ops in by_f.items()}
     facts = {"requests": count, "served": served, "by_f": statuses}

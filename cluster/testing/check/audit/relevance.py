@@ -19,8 +19,14 @@ ELECTION_CHECKS: Final = (ONE_LEADER, ONE_VOTE, VOTES_KEPT, TERM_RISES)
 """No log and no answer can fail these."""
 _OF_ONE_VOTE: Final = frozenset({Rule.ONE_VOTE, Rule.VOTE_STORED})
 _OF_ELECTIONS: Final = _OF_ONE_VOTE | {
-    Rule.TERM_RISES, Rule.NEWER_TERM, Rule.NEW_TERM, Rule.OLDER_TERM, Rule.ELECTED, Rule.TERM_STORED, Rule.SYNCED,
-}  # fmt: skip
+    Rule.TERM_RISES,
+    Rule.NEWER_TERM,
+    Rule.NEW_TERM,
+    Rule.OLDER_TERM,
+    Rule.ELECTED,
+    Rule.TERM_STORED,
+    Rule.SYNCED,
+}
 
 
 def behind_check(inquiry: Inquiry, check: str) -> list[Offence]:

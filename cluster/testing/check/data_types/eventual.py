@@ -170,9 +170,10 @@ def _unsettled_counter(adds: Sequence[Operation], finals: Sequence[Operation]) -
 def _first_fall(history: History, final: Operation) -> tuple[Operation, Operation] | None:
     """Return the first two reads in a row of one client of which the second is lower."""
     reads = [
-        op for op in history.operations
+        op
+        for op in history.operations
         if (op.process, op.f, op.status, type(op.result)) == (final.process, "read", Status.OK, int)
-    ]  # fmt: skip
+    ]
     for before, read in pairwise(reads):
         if CounterModel.number(read, read.result) < CounterModel.number(before, before.result):
             return before, read

@@ -227,9 +227,11 @@ class _Inference:
                         )
         self._reads = [
             (transaction, step)
-            for transaction in found if transaction.operation.status is Status.OK
-            for step in transaction.steps if isinstance(step, Read)
-        ]  # fmt: skip
+            for transaction in found
+            if transaction.operation.status is Status.OK
+            for step in transaction.steps
+            if isinstance(step, Read)
+        ]
         self.write_skews = 0
         """Under snapshot isolation: the cycles that it allows. Those that share a transaction count once."""
         self.is_undecided = False
@@ -343,11 +345,12 @@ class _Inference:
                     if a is not b and a != b
                 )
                 self._tell(
-                    "incompatible-order", [transaction, other],
+                    "incompatible-order",
+                    [transaction, other],
                     f"  list {read.key} in {transaction}",
                     f"  list {read.key} in {other}",
                     f"  value number {place} of the list is {mine} in one read and {theirs} in the other",
-                )  # fmt: skip
+                )
         self.orders = {key: read.values or () for key, (_, read) in longest.items()}
         for key, order in self.orders.items():
             self._check_program_order(key, order)
@@ -387,10 +390,11 @@ class _Inference:
             place = shown[id(writer)]
             if place < len(own) and own[place] != value:
                 self._tell(
-                    "internal", [writer],
+                    "internal",
+                    [writer],
                     f"  list {key} holds {value} without {own[place]} before it",
                     f"  {writer} appended that value first",
-                )  # fmt: skip
+                )
                 return
             shown[id(writer)] += 1
 
@@ -403,10 +407,11 @@ class _Inference:
             last = writer.appended[read.key][-1]
             if last != read.values[-1]:
                 self._tell(
-                    "G1b", [transaction, writer],
+                    "G1b",
+                    [transaction, writer],
                     f"  {transaction} sees list {read.key} up to {read.values[-1]}",
                     f"  {writer} appended {last} after it",
-                )  # fmt: skip
+                )
 
     # ---- the graph -----------------------------------------------------------------------
 
@@ -414,9 +419,10 @@ class _Inference:
         """Number the transactions that happened, and connect them by their dependencies."""
         seen = {
             id(self._writer[key, value])
-            for key, order in self.orders.items() for value in order
+            for key, order in self.orders.items()
+            for value in order
             if (key, value) in self._writer
-        }  # fmt: skip
+        }
         for transaction in self._all:
             status = transaction.operation.status
             if status is Status.OK or (status is Status.INFO and id(transaction) in seen):
@@ -477,14 +483,17 @@ class _Inference:
         """Without a cycle, all who read a list and made an unread append to it have read the same state."""
         for key, writers in self.unread.items():
             readers = [
-                t for t in (self.known[number] for number in writers)
+                t
+                for t in (self.known[number] for number in writers)
                 if any(read.key == key for read in _reads_of(t))
-            ]  # fmt: skip
+            ]
             if len(readers) > 1:
                 self._tell(
-                    "lost-update", readers[:2], *(f"  {t}" for t in readers[:2]),
+                    "lost-update",
+                    readers[:2],
+                    *(f"  {t}" for t in readers[:2]),
                     f"  both read the same state of list {key} and appended to it; only one may commit",
-                )  # fmt: skip
+                )
 
     def _check_write_conflicts(self, graph: Graph) -> None:
         unread = {(key, number) for key, writers in self.unread.items() for number in writers}

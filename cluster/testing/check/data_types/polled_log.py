@@ -163,9 +163,10 @@ class _Logs:
     def check_commits(self) -> Iterator[Anomaly]:
         """Check that a consumer which resumes at a listed offset skips only committed records."""
         steps = [
-            (op.call, op) for op in self._operations
+            (op.call, op)
+            for op in self._operations
             if op.f == "commit_offsets" and op.status is not Status.FAIL
-        ]  # fmt: skip
+        ]
         steps += [(op.ret, op) for op in self._answered if op.f == "list_committed_offsets"]
         highest: dict[Hashable, int] = {}
         for _, op in sorted(steps, key=lambda step: step[0]):

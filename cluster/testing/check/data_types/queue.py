@@ -101,8 +101,9 @@ def _wrongly_out(
     by_end = sorted(outs, key=lambda op: op.ret)
     wrong = [
         Anomaly("unexpected", f"dequeued before it was enqueued: {value!r} in {op}", [op, put])
-        for put, op in zip(ins, by_end, strict=False) if op.ret < put.call
-    ]  # fmt: skip
+        for put, op in zip(ins, by_end, strict=False)
+        if op.ret < put.call
+    ]
     if len(ins) < len(outs):
         text = f"duplicated: {value!r} was enqueued {len(ins)} times and dequeued {len(outs)} times"
         wrong.append(Anomaly("duplicate", text, [*reversed(by_end), *ins]))

@@ -224,11 +224,13 @@ class _Registers:
         """Search for a serial order."""
         accesses = [
             Access(
-                t.op.call, t.op.ret, {key: self._source(key, value) for key, value, _ in t.reads},
+                t.op.call,
+                t.op.ret,
+                {key: self._source(key, value) for key, value, _ in t.reads},
                 list(t.writes),
             )
             for t in self.known
-        ]  # fmt: skip
+        ]
         if self._consistency is Consistency.SERIALIZABLE:
             if _has_likely_order(accesses, budget):
                 return

@@ -78,9 +78,10 @@ def _lost(added: dict[Hashable, _Element], reads: Sequence[_Read]) -> list[Anoma
     """Return an anomaly for each acknowledged element that the last read lacks."""
     last = max(reads, key=lambda read: read.operation.call)
     missing = {
-        value: element.add for value, element in added.items()
+        value: element.add
+        for value, element in added.items()
         if element.ret < last.operation.call and value not in last.elements
-    }  # fmt: skip
+    }
     vanished = {
         value: (before.operation, read.operation)
         for before, read in pairwise(reads if missing else ())

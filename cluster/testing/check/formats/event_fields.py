@@ -40,10 +40,18 @@ def event_of(fields: Mapping[Any, Any], line: int, extras: ExtraFields | None = 
     error, time = fields.get("error"), fields.get("time")
     fraction = time if type(time) is float and math.isfinite(time) and time % 1 else None
     event = Event(
-        process, type_, f, value, freeze(fields.get("key")),
-        None if fraction else _integer(fields, "time", line), _integer(fields, "position", line),
-        None if error is None else _words(error), line, _integer(fields, "index", line), fraction,
-    )  # fmt: skip
+        process,
+        type_,
+        f,
+        value,
+        freeze(fields.get("key")),
+        None if fraction else _integer(fields, "time", line),
+        _integer(fields, "position", line),
+        None if error is None else _words(error),
+        line,
+        _integer(fields, "index", line),
+        fraction,
+    )
     if extras is not None:
         extras.add(event, fields)
     return event

@@ -43,8 +43,10 @@ def export_history(
 def line_of(event: Event) -> str:
     """Return an event as a line of raftdeck's own format, without the newline."""
     fields: dict[str, Any] = {
-        "process": thaw(event.process), "type": event.type.value, "f": event.f
-    }  # fmt: skip
+        "process": thaw(event.process),
+        "type": event.type.value,
+        "f": event.f,
+    }
     if event.key is not None:
         fields["key"] = thaw(event.key)
     fields["value"] = thaw(event.value)
@@ -92,9 +94,10 @@ def _with_keywords(value: Hashable) -> Hashable:
         return value
     return tuple(
         (Keyword(step[0]), *step[1:])
-        if isinstance(step, tuple) and step and isinstance(step[0], str) else step
+        if isinstance(step, tuple) and step and isinstance(step[0], str)
+        else step
         for step in value
-    )  # fmt: skip
+    )
 
 
 def _elle(history: History, model: str) -> Iterator[str]:

@@ -216,6 +216,9 @@ def _end_of(began: Event, document: dict[str, Any]) -> Event | None:
     if position is not None and type(position) is not int:
         raise HistoryError(line, f"position must be an integer, got {position!r}")
     return began._replace(
-        type=EventType.FAIL if said.get("failed") else EventType.OK, value=freeze(said.get("value")),
-        time=ret, position=position, error=None if error is None else str(error),
-    )  # fmt: skip
+        type=EventType.FAIL if said.get("failed") else EventType.OK,
+        value=freeze(said.get("value")),
+        time=ret,
+        position=position,
+        error=None if error is None else str(error),
+    )

@@ -116,13 +116,25 @@ def _look(client: Client, source: str, node: int | None, acknowledged: Acknowled
 def check_audit(found: StoreAudit, acked: Acknowledged) -> list[Finding]:
     """Return the findings on the data. Programs find them by these names in `demo --json`."""
     return [
-        Finding("something was acknowledged", _held(acked.digests, Verdict.UNKNOWN), f"{len(acked.digests)} puts"),
+        Finding(
+            "something was acknowledged",
+            _held(acked.digests, Verdict.UNKNOWN),
+            f"{len(acked.digests)} puts",
+        ),
         Finding("nothing acknowledged is lost", _held(not found.lost), _examples(found.lost)),
-        Finding("nothing is applied twice", _held(not found.duplicated), _examples(found.duplicated)),
-        Finding("nothing appears that nobody wrote", _held(not found.phantoms), _examples(found.phantoms)),
-        Finding("all replicas hold the same", _held(found.replicas_equal), f"{len(found.views)} views"),
+        Finding(
+            "nothing is applied twice", _held(not found.duplicated), _examples(found.duplicated)
+        ),
+        Finding(
+            "nothing appears that nobody wrote",
+            _held(not found.phantoms),
+            _examples(found.phantoms),
+        ),
+        Finding(
+            "all replicas hold the same", _held(found.replicas_equal), f"{len(found.views)} views"
+        ),
         Finding("no put was refused", _held(not acked.refused), _examples(set(acked.refused))),
-    ]  # fmt: skip
+    ]
 
 
 def _held(condition: object, otherwise: Verdict = Verdict.FAIL) -> Verdict:

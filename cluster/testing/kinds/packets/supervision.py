@@ -123,9 +123,11 @@ class SwitchSupervision(ServerSupervision):
             return
         self._end()
         self._events.add(
-            SWITCH_ENDED, "the packet switch has ended, and all nodes with it", cause="system",
+            SWITCH_ENDED,
+            "the packet switch has ended, and all nodes with it",
+            cause="system",
             effect="start them on a new one: raftdeck node start all",
-        )  # fmt: skip
+        )
 
     def _end(self) -> None:
         if self._process is not None and self._orders is not None:

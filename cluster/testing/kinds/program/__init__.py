@@ -23,13 +23,36 @@ _NO_TRANSFER: Final = (
     "raftdeck cannot ask a program to hand over its leadership; kill or isolate the leader"
 )
 _TITLE: Final = "a program of your own"
-_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset({
-    "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
-    # These have no effect, but earlier releases accepted and stored them.
-    "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",
-    "compression", "retain_bytes", "retain_s", "history_bytes", "etcd_port", "kafka_port", "kafka_partitions",
-    "kafka_dead_brokers", "strict", "realistic", "failover_ms",
-})  # fmt: skip
+_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset(
+    {
+        "guests",
+        "latency_ms",
+        "latency_dist",
+        "hold",
+        "wal",
+        "power_loss",
+        "recovery",
+        # These have no effect, but earlier releases accepted and stored them.
+        "dlog_groups",
+        "heartbeat_ms",
+        "election_ms_min",
+        "election_ms_max",
+        "slow",
+        "pre_vote",
+        "append_batches",
+        "compression",
+        "retain_bytes",
+        "retain_s",
+        "history_bytes",
+        "etcd_port",
+        "kafka_port",
+        "kafka_partitions",
+        "kafka_dead_brokers",
+        "strict",
+        "realistic",
+        "failover_ms",
+    }
+)
 
 KIND: Final = NodeKind(
     name="program",
@@ -53,17 +76,33 @@ KIND: Final = NodeKind(
         no_log="a node reports its log in a status message",
         no_leader="no node has sent a status message, and the messages show no election, so raftdeck knows no leader (docs/reference/node-protocol.md)",
     ),
-    verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
+    verbs=OF_PROCESSES
+    | OF_LINKS
+    | OF_WATCHED_DISKS
+    | OF_OWN_FILES
+    | verbs_of(
         node="descriptors memory",
         net="jam delay jitter bandwidth"
-            " loss duplicate replay reorder corrupt hold release deliver drop copy",
+        " loss duplicate replay reorder corrupt hold release deliver drop copy",
     ),
     knobs=OF_HARDWARE | frozenset({"sync_ms", "power_loss"}),
     settings=_SETTINGS,
-    scenario_keys=frozenset({
-        "latency_ms", "latency_dist", "timeout_s", "settle_s", "topology", "consistency_models", "key_count",
-        "max_txn_length", "max_writes_per_key", "retries", "availability_min", "every_node_serves",
-    }),
+    scenario_keys=frozenset(
+        {
+            "latency_ms",
+            "latency_dist",
+            "timeout_s",
+            "settle_s",
+            "topology",
+            "consistency_models",
+            "key_count",
+            "max_txn_length",
+            "max_writes_per_key",
+            "retries",
+            "availability_min",
+            "every_node_serves",
+        }
+    ),
     features=frozenset({"messages", "wal"}),
     refused_verbs={
         "fault": "only the recipe of a real server (--server) declares faults",
@@ -84,7 +123,7 @@ KIND: Final = NodeKind(
     },
     refused_settings=dict.fromkeys(
         {one.name for one in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
-        "only for raftdeck's own nodes, not with --bin"
+        "only for raftdeck's own nodes, not with --bin",
     ),
     refused_features={
         "clients": "to send it requests, start it with --workload",
@@ -102,4 +141,4 @@ KIND: Final = NodeKind(
     reports_replies=True,
     logs_on_demand=True,
     names_messages=True,
-)  # fmt: skip
+)

@@ -63,9 +63,12 @@ def watch_hosts(
         began_s, before, at_s, busy_s = at_s, busy_s, now(), _busy_s(pids())
         most_s = max((busy_s[pid] - before[pid] for pid in busy_s.keys() & before), default=0)
         overloads.take(
-            round(at_s, 3), most_s / (at_s - began_s), requests=total(counts, CLIENTS) // 2,
-            messages=total(counts, SERVERS), links=len(used_links(counts)) + len(busy_s),
-        )  # fmt: skip
+            round(at_s, 3),
+            most_s / (at_s - began_s),
+            requests=total(counts, CLIENTS) // 2,
+            messages=total(counts, SERVERS),
+            links=len(used_links(counts)) + len(busy_s),
+        )
 
 
 def _busy_s(pids: Collection[int]) -> dict[int, float]:

@@ -33,10 +33,20 @@ _ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
 OF_PACKETS: Final = verbs_of(net="loss duplicate replay reorder corrupt")
 """The verbs that only the kind `packets` has."""
 _TITLE: Final = "a real server"
-_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset({
-    "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
-    "latency_dist", "power_loss",
-})  # fmt: skip
+_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset(
+    {
+        "server",
+        "etcd",
+        "etcd_port",
+        "kafka",
+        "kafka_port",
+        "kafka_partitions",
+        "strict",
+        "realistic",
+        "latency_dist",
+        "power_loss",
+    }
+)
 
 _ALONE: Final = NodeKind(
     name="server",
@@ -65,33 +75,62 @@ _ALONE: Final = NodeKind(
         no_log="no server reports a commit index",
         no_leader=NO_ROLES,
     ),
-    verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
+    verbs=OF_PROCESSES
+    | OF_LINKS
+    | OF_WATCHED_DISKS
+    | OF_OWN_FILES
+    | verbs_of(
         node="fault",
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
-    knobs=OF_HARDWARE | frozenset({"load", "rate", "arrivals", "writers", "value_bytes", "sync_ms", "power_loss"}),
+    knobs=OF_HARDWARE
+    | frozenset({"load", "rate", "arrivals", "writers", "value_bytes", "sync_ms", "power_loss"}),
     settings=_SETTINGS,
     # `fitting` leaves out those of the cluster, and says so.
-    scenario_keys=frozenset({
-        "election_ms", "election_ms_min", "election_ms_max",
-        "groups", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
-        "failover_ms", "keys", "skew", "value_bytes", "input", "api",
-    }),
+    scenario_keys=frozenset(
+        {
+            "election_ms",
+            "election_ms_min",
+            "election_ms_max",
+            "groups",
+            "engine",
+            "history_kib",
+            "slow",
+            "hold",
+            "pre_vote",
+            "append_batches",
+            "realistic",
+            "failover_ms",
+            "keys",
+            "skew",
+            "value_bytes",
+            "input",
+            "api",
+        }
+    ),
     features=frozenset({"dlog"}),
     needs_power_loss=OF_WATCHED_DISKS,
     refused_verbs={
-        **dict.fromkeys(("lead", "storm"), "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader"),
+        **dict.fromkeys(
+            ("lead", "storm"),
+            "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader",
+        ),
         **dict.fromkeys(("add", "remove", "replace", "promote", "churn"), _FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map",
         "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
-        **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),
+        **dict.fromkeys(
+            ("descriptors", "memory"),
+            "raftdeck cannot prove from outside that the limit has affected the server",
+        ),
         "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
         "clock": "a server reads the machine's clock; use node pause or node throttle, or declare a fault with libfaketime in its recipe",
         **dict.fromkeys(verbs_of(net="hold release deliver drop copy step"), _ONLY_STREAMS),
         **dict.fromkeys(OF_PACKETS, f"{_ONLY_STREAMS}; use --network packets"),
         **dict.fromkeys(
-            verbs_of(client="fail fail-after fail-part apply-late lose-reply before pause stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"),
+            verbs_of(
+                client="fail fail-after fail-part apply-late lose-reply before pause stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"
+            ),
             "raftdeck sees connections, not single requests",
         ),
     },
@@ -122,14 +161,23 @@ _ALONE: Final = NodeKind(
     child="server",
     step_timeout_s=SERVER_TIMEOUT_S,
     has_own_files=True,
-)  # fmt: skip
+)
 WITH_CLIENT: Final = replace(
     _ALONE,
     code=replace(_ALONE.code, profile=f"{__package__}.profile:OF_CLIENT"),
     words=replace(_ALONE.words, nodes="your own client"),
-    scenario_keys=_ALONE.scenario_keys - {"keys", "skew", "value_bytes", "input", "api"} | {
-        "timeout_s", "settle_s", "topology", "consistency_models", "key_count", "max_txn_length",
-        "max_writes_per_key", "redelivery_s", "availability_min", "every_node_serves",
+    scenario_keys=_ALONE.scenario_keys - {"keys", "skew", "value_bytes", "input", "api"}
+    | {
+        "timeout_s",
+        "settle_s",
+        "topology",
+        "consistency_models",
+        "key_count",
+        "max_txn_length",
+        "max_writes_per_key",
+        "redelivery_s",
+        "availability_min",
+        "every_node_serves",
     },
-)  # fmt: skip
+)
 KIND: Final = replace(_ALONE, with_client=WITH_CLIENT)

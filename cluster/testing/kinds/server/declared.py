@@ -291,9 +291,12 @@ class _Target:
             )
             with guarded_process(
                 ["/bin/sh", "-c", _KEEP_CODE, "sh", code_file.name, *words],
-                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
-                cwd=self._spec.node_dir(self._node) / FILES, env=environment,
-            ) as child:  # fmt: skip
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                cwd=self._spec.node_dir(self._node) / FILES,
+                env=environment,
+            ) as child:
                 while child.poll() is None and not is_late():
                     yield
                 has_ended = child.returncode is not None

@@ -39,9 +39,12 @@ class Proxies(Injector):
                 if text not in self.bypasses and len(self.bypasses) < _BYPASSES_MAX:
                     self.bypasses.append(text)
                     self._operations.events.add(
-                        "bypass", text, cause="system", node=snapshot.node,
+                        "bypass",
+                        text,
+                        cause="system",
+                        node=snapshot.node,
                         effect="network faults prove nothing",
-                    )  # fmt: skip
+                    )
 
     @override
     def counts(self, verb: Action) -> str:

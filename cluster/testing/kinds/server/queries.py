@@ -57,9 +57,13 @@ def _output(words: list[str], filler: Filler, call: Proof) -> str:
     """Without `expect`, a warning on stderr must not become a part of the answer."""
     with tempfile.TemporaryFile() as output:
         with guarded_process(
-            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output if call.expect else subprocess.DEVNULL,
-            cwd=filler.directory, env=environment_for(filler, call.env),
-        ) as child:  # fmt: skip
+            words,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output if call.expect else subprocess.DEVNULL,
+            cwd=filler.directory,
+            env=environment_for(filler, call.env),
+        ) as child:
             try:
                 if code := child.wait(call.timeout_s):
                     raise ValueError(f"exited with code {code}")

@@ -118,7 +118,7 @@ def replay(
 
 def grow(
     corpus: Corpus, path: Path, task: Task, jobs: Jobs, on_part: OnPart, *, fail_fast: bool = False
-) -> Campaign:  # fmt: skip
+) -> Campaign:
     """Run fresh seeds, and save those that increase the coverage of the corpus.
 
     The file is written each time. Returns the sum over the fresh seeds; its coverage includes that of

@@ -66,9 +66,7 @@ def _parts(number: int, op: Op) -> Iterator[tuple[Event, Event | None]]:
             yield _part(op, f"{op.client}.{number}.{place}", "write", key, value)
 
 
-def _part(
-    op: Op, process: str, f: str, key: bytes, value: Hashable
-) -> tuple[Event, Event | None]:  # fmt: skip
+def _part(op: Op, process: str, f: str, key: bytes, value: Hashable) -> tuple[Event, Event | None]:
     place = (op.group, key)
     begin = Event(process, EventType.INVOKE, f, value, place, op.invoked)
     if op.status in ("open", "unknown"):

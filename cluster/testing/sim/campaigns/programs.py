@@ -76,9 +76,12 @@ class GuestProfile:
     def plan(self, seed: int) -> GuestPlan:
         """Draw the plan of a seed. Raises `UsageError`."""
         draw = partial(
-            draw_guest_plan, nodes=self.nodes, nemesis=self.nemesis, clock_drift=self.clock_drift,
+            draw_guest_plan,
+            nodes=self.nodes,
+            nemesis=self.nemesis,
+            clock_drift=self.clock_drift,
             ordered_links=self.ordered_links,
-        )  # fmt: skip
+        )
         plan = draw(seed, self.workload)
         if self.traffic:
             plan = draw(seed, msgspec.structs.replace(plan.traffic, **self.traffic))
@@ -100,9 +103,15 @@ class GuestProfile:
             option = f" {self.options(*self.flags)}"
             return SeedFailure(seed, failure.kind, str(failure), failure.at_ns, option)
         return WorldResult(
-            run.operations, run.acked, run.indefinite, len(run.struck), run.steps, run.steps,
-            run.elections, virtual_ns=run.virtual_ns,
-        )  # fmt: skip
+            run.operations,
+            run.acked,
+            run.indefinite,
+            len(run.struck),
+            run.steps,
+            run.steps,
+            run.elections,
+            virtual_ns=run.virtual_ns,
+        )
 
 
 def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> GuestProfile:

@@ -76,9 +76,12 @@ class Clients:
         """Return the phase that asks for a write after the last fault."""
         first_ns = min(fault.at_ns for fault in self._run.outcome.struck)
         return LastWrites(
-            self.scheduler, self._workload, self._attempts, lambda: self._heap.now / SECOND,
+            self.scheduler,
+            self._workload,
+            self._attempts,
+            lambda: self._heap.now / SECOND,
             [(first_ns / SECOND, self._heap.now / SECOND)],
-        )  # fmt: skip
+        )
 
     def prefer(self, leaders: list[str]) -> None:
         """Send most requests to these nodes. Otherwise followers refuse nearly all, and the logs stay short."""

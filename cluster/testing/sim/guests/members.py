@@ -111,10 +111,13 @@ class Members:
         commit = max((claim.commit or 0 for claim in claims), default=0)
         able = [claim for claim in claims if (claim.last or 0) >= commit]
         is_known = all(
-            claim.voters and claim.commit is not None and claim.last is not None
-            and nodes[NodeId(claim.node)].up and nodes[NodeId(claim.node)].life == claim.life
+            claim.voters
+            and claim.commit is not None
+            and claim.last is not None
+            and nodes[NodeId(claim.node)].up
+            and nodes[NodeId(claim.node)].life == claim.life
             for claim in claims
-        )  # fmt: skip
+        )
         if not is_known or not any(claim.node in present for claim in able):
             return rules.electorates
         return {voters for claim in able for voters in claim.electorates(len(nodes))}

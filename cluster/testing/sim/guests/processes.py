@@ -210,9 +210,13 @@ class Process:
                 command = command.wrapped()
             start = subprocess.Popen if watcher is None else watcher.start
             self._child = spawn(
-                command, environment, (stdin, stdout, stderr),
-                lambda words, **options: ending.enter_context(guarded_process(words, start, **options)),
-            )  # fmt: skip
+                command,
+                environment,
+                (stdin, stdout, stderr),
+                lambda words, **options: ending.enter_context(
+                    guarded_process(words, start, **options)
+                ),
+            )
             self._ending = ending.pop_all()
         self.pid = self._child.pid
         self._stopwatch = Stopwatch(self.pid)

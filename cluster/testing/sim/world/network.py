@@ -60,9 +60,18 @@ class Link:
     """One direction between two endpoints. Faults change `cuts`, `loss` and `extra_delay`."""
 
     __slots__ = (
-        "corruption", "cuts", "duplicates", "extra_delay", "in_order", "last_arrival", "late", "loss",
-        "source", "stream", "target",
-    )  # fmt: skip
+        "corruption",
+        "cuts",
+        "duplicates",
+        "extra_delay",
+        "in_order",
+        "last_arrival",
+        "late",
+        "loss",
+        "source",
+        "stream",
+        "target",
+    )
 
     def __init__(
         self, source: int, target: int, stream: Stream, duplicates: int, in_order: bool
@@ -239,9 +248,12 @@ class Network:
             if piece.content is not None and piece.end == piece.size:
                 piece.content()
             cards.carry(
-                wire[1], wire[0], "control", HEADER_BYTES,
+                wire[1],
+                wire[0],
+                "control",
+                HEADER_BYTES,
                 lambda: pacer.confirm(piece.number, self._heap.now),
-            )  # fmt: skip
+            )
 
         def send(piece: Piece[Callable[[], None]]) -> bool:
             if self._pacers.get(wire) is not pacer or self.link(*wire[:2]).cuts:

@@ -431,15 +431,32 @@ def _draw_timers(seed: int) -> Plan:
     if len(faults) == len(losses_ns):  # every seed restarts a node under changed timers
         faults.append(ScheduledFault(len(faults), 3_950 * MS, FaultKind.CRASH, "followers", MS))
     return replace(
-        _draw_lite(seed), nodes=3, clients=4, keys=2, faults=tuple(faults), reads=("lease",), pace_ns=20 * MS,
-        operations=200, safety_ns=4 * SECOND, virtual_ns_min=0, profile="timers",
+        _draw_lite(seed),
+        nodes=3,
+        clients=4,
+        keys=2,
+        faults=tuple(faults),
+        reads=("lease",),
+        pace_ns=20 * MS,
+        operations=200,
+        safety_ns=4 * SECOND,
+        virtual_ns_min=0,
+        profile="timers",
         timer_changes=draw_timer_changes(seed, 3, losses_ns),
-    )  # fmt: skip
+    )
 
 
 def _draw_hardware(seed: int) -> Plan:
     """If the hardware needs longer timers, the faults and the clients slow down as much."""
-    bases: tuple[Profile, ...] = ("swarm", "swarm", "failover", "dlog", "dlog", "settings", "transactions")  # fmt: skip
+    bases: tuple[Profile, ...] = (
+        "swarm",
+        "swarm",
+        "failover",
+        "dlog",
+        "dlog",
+        "settings",
+        "transactions",
+    )
     plan = _DRAWN[Stream(seed, "base").pick(bases)](seed)
     drawn = draw_machines(seed, plan.safety_ns)
     fitting = (fitting_timers(machines.hardware) for machines in drawn)
@@ -448,12 +465,20 @@ def _draw_hardware(seed: int) -> Plan:
     def slowed(ns: int) -> int:
         return ns * timers.election_ms_min // plan.election_ms_min
 
-    faults = (replace(x, at_ns=slowed(x.at_ns), duration_ns=slowed(x.duration_ns)) for x in plan.faults)  # fmt: skip
+    faults = (
+        replace(x, at_ns=slowed(x.at_ns), duration_ns=slowed(x.duration_ns)) for x in plan.faults
+    )
     return replace(
-        plan, **timers._asdict(), machines=tuple(replace(x, at_ns=slowed(x.at_ns)) for x in drawn),
-        faults=tuple(faults), safety_ns=slowed(plan.safety_ns), liveness_ns=slowed(plan.liveness_ns),
-        pace_ns=slowed(plan.pace_ns), disk=DiskTimes(), profile="hardware",
-    )  # fmt: skip
+        plan,
+        **timers._asdict(),
+        machines=tuple(replace(x, at_ns=slowed(x.at_ns)) for x in drawn),
+        faults=tuple(faults),
+        safety_ns=slowed(plan.safety_ns),
+        liveness_ns=slowed(plan.liveness_ns),
+        pace_ns=slowed(plan.pace_ns),
+        disk=DiskTimes(),
+        profile="hardware",
+    )
 
 
 _SLOW_SYNCS_PERMILLE = 40

@@ -107,12 +107,23 @@ class PricedWorld(World):
     def __init__(self, nodes: int, prices: Prices, batch: int, value_bytes: int) -> None:
         """Set up `nodes` with the default timers. Each bulk has `batch` puts."""
         plan = Plan(
-            seed=1, nodes=nodes, groups=1, clients=0, operations=0, keys=batch, safety_ns=0, liveness_ns=0,
-            heartbeat_ms=50, election_ms_min=150, election_ms_max=300, faults=(), turn_ns=0,
+            seed=1,
+            nodes=nodes,
+            groups=1,
+            clients=0,
+            operations=0,
+            keys=batch,
+            safety_ns=0,
+            liveness_ns=0,
+            heartbeat_ms=50,
+            election_ms_min=150,
+            election_ms_max=300,
+            faults=(),
+            turn_ns=0,
             links=LinkProfile(prices.one_way_ns, 0, 0, in_order=True),
             policy=SyncPolicy(prepare="append", reserve_bytes=0),
             disk=DiskTimes(sync_min=prices.sync_ns, sync_spread=1),
-        )  # fmt: skip
+        )
         super().__init__(plan)
         self.nodes = {node: _PricedNode(self, node, prices) for node in self.nodes}
         self._client = ClientCore(CLUSTER_ID, list(self.nodes), 1)

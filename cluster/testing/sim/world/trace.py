@@ -28,8 +28,14 @@ class Trace:
         """Add a row if a replica changed since its last one."""
         place = (core.config.node, int(core.config.group))
         state = (
-            core.role, core.term, core.vote, core.leader, core.log.last_index, core.commit, applied
-        )  # fmt: skip
+            core.role,
+            core.term,
+            core.vote,
+            core.leader,
+            core.log.last_index,
+            core.commit,
+            applied,
+        )
         if self._last.get(place) == state:
             return
         self._last[place] = state

@@ -79,9 +79,12 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
     """Draw the consumer groups that fit."""
     width, shown = 20 if size.width < _NARROW else 36, lags[: size.height - 3]
     columns = (
-        Column("group", "left", width_max=width), Column("members", "left"), Column("generation"),
-        Column("unread records"), Column("logs", "left"),
-    )  # fmt: skip
+        Column("group", "left", width_max=width),
+        Column("members", "left"),
+        Column("generation"),
+        Column("unread records"),
+        Column("logs", "left"),
+    )
     lines: list[list[Span | str]] = []
     for group, logs, lag in shown:
         members = UNKNOWN if group.members is None else str(group.members)

@@ -33,10 +33,14 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
         role = "sequencer" + (f" ×{leads[node]}" if leads[node] > 1 else "") if leads[node] else ""
         # Rounding leaves no bar for a node that writes only the checkpoints of Raft.
         share = round((rates[node] or 0) / top, 2)
-        rows.append((
-            (f" {frame.names(node):<4}", "text"), (f"{role:<14}", "leader"),
-            *meter(share, max(1, size.width - 29), "bar"), (f"{megabytes(rates[node]):>7}", "strong"),
-        ))  # fmt: skip
+        rows.append(
+            (
+                (f" {frame.names(node):<4}", "text"),
+                (f"{role:<14}", "leader"),
+                *meter(share, max(1, size.width - 29), "bar"),
+                (f"{megabytes(rates[node]):>7}", "strong"),
+            )
+        )
     note = f"{leads.total()} partition{'s' * (leads.total() != 1)}" if leads else ""
     more = f" {len(shown)} of {len(rates)}" if len(shown) < len(rates) else ""
     return box([("Disks", "title"), (f"{more} in MB/s", "dim")], rows, *size, note)

@@ -193,13 +193,15 @@ def _figure_rows(
             times, style = verdict(figure, compared.differences[at], compared.machine)
         values = [figure.of(sample) for sample in past]
         line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
-        rows.append((
-            (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
-            (f"{old:>9}", "text"),
-            (f"{figure.show(now[at]):>9}", "stale" if change and not after else "strong"),
-            (f" {times if len(times) < 7 else times.replace(' ', ''):<6}", style),
-            (f"  {line}" if past else "", "bar" if is_charted else "calm"),
-        ))  # fmt: skip
+        rows.append(
+            (
+                (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
+                (f"{old:>9}", "text"),
+                (f"{figure.show(now[at]):>9}", "stale" if change and not after else "strong"),
+                (f" {times if len(times) < 7 else times.replace(' ', ''):<6}", style),
+                (f"  {line}" if past else "", "bar" if is_charted else "calm"),
+            )
+        )
     recent = mean_load(x.figures.machine for x in history.between(now_ms - SPAN_MS, now_ms))
     if change and compared:
         judged = [

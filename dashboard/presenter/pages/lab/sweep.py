@@ -108,7 +108,14 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     rows: list[Row] = [((f" {clip(_label(sweep), width):<{width}} {'median':>7}  spread", "dim"),)]
     for x in cells:
         value = f" {clip(x.value, width):<{width}} "
-        rows.append(((value, "text"), (f"{x.median:>7}", "strong"), (f"  {x.spread:<{wide}}", "text"), x.verdict))  # fmt: skip
+        rows.append(
+            (
+                (value, "text"),
+                (f"{x.median:>7}", "strong"),
+                (f"  {x.spread:<{wide}}", "text"),
+                x.verdict,
+            )
+        )
     differences = [x.difference for x in curve if x.difference]
     if at in OF_TIMERS:
         rows, differences = _trade_rows(sweep), []

@@ -72,10 +72,14 @@ def _each_part(time: WriteTime, room: Size) -> list[Row]:
     rows: list[Row] = []
     whole = sum(time.parts.values()) or 1
     for (name, ms), meaning in zip(time.parts.items(), WRITE_PARTS.values(), strict=True):
-        rows.append((
-            (f" {name:<7}", "text"), (f"{milliseconds(ms):>5} ms ", "strong"),
-            *meter(ms / whole, room.width - 24, "bar"), (f"{100 * ms / whole:4.0f} %", "text"),
-        ))  # fmt: skip
+        rows.append(
+            (
+                (f" {name:<7}", "text"),
+                (f"{milliseconds(ms):>5} ms ", "strong"),
+                *meter(ms / whole, room.width - 24, "bar"),
+                (f"{100 * ms / whole:4.0f} %", "text"),
+            )
+        )
         if room.height >= 2 * len(WRITE_PARTS):
             rows.append(((f"   {meaning}", "dim"),))
     return rows

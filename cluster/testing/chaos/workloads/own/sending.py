@@ -45,8 +45,12 @@ class Script:
     """One client's way through `requests` or `final`."""
 
     def __init__(
-        self, file: WorkloadFile, parts: Parts, function: Callable[[Any], Any], client: WorkloadClient
-    ) -> None:  # fmt: skip
+        self,
+        file: WorkloadFile,
+        parts: Parts,
+        function: Callable[[Any], Any],
+        client: WorkloadClient,
+    ) -> None:
         self._file, self._parts, self._function, self._client = file, parts, function, client
         self._generator: Generator[object, WorkloadReply | None, object] | None = None
         self.reply: WorkloadReply | None = None

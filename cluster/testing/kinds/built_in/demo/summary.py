@@ -65,7 +65,10 @@ class DemoSummary:
             "kind": "demo",  # a scenario's document has the same schema, and other fields
             "scenario": "demo",
             "verdict": self.verdict,
-            "checks": [{"name": one.judge, "verdict": one.verdict, "detail": one.reason} for one in self.checks],
+            "checks": [
+                {"name": one.judge, "verdict": one.verdict, "detail": one.reason}
+                for one in self.checks
+            ],
             "notes": list(self.notes),
             "faults": [asdict(fault) for fault in self.faults],
             "returns": [way.document() for way in self.returns],
@@ -89,10 +92,15 @@ class DemoSummary:
             "seconds": round(self.seconds, 3),
             "per_node": [self._node_row(total) for total in self.totals],
             "views": [
-                {"source": view.source, "keys": view.keys, "bytes": view.value_bytes, "sha256": view.sha256}
+                {
+                    "source": view.source,
+                    "keys": view.keys,
+                    "bytes": view.value_bytes,
+                    "sha256": view.sha256,
+                }
                 for view in self.findings.views
             ],
-        }  # fmt: skip
+        }
 
     def lines(self) -> Iterator[str]:
         """Yield the summary as text."""

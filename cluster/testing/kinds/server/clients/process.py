@@ -46,9 +46,15 @@ class ClientProcess:
         self._log_start = self._log.tell()
         try:
             self._process = subprocess.Popen(
-                command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log,
-                cwd=directory, env=environment, start_new_session=True,
-            )  # fmt: skip
+                command,
+                0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._log,
+                cwd=directory,
+                env=environment,
+                start_new_session=True,
+            )
         except OSError:
             self._log.close()
             raise

@@ -53,9 +53,13 @@ class ClientListeners:
     """For the event loop of the main thread."""
 
     def __init__(
-        self, run_dir: Path, node: int, layout: Layout, api: str,
+        self,
+        run_dir: Path,
+        node: int,
+        layout: Layout,
+        api: str,
         steer: Callable[[Connection], None] | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`api` is what the server speaks, if raftdeck knows it. Only the proxy has a `steer` (see `Listener`)."""
         self.links, self.cards = Links(run_dir, node), SharedNics(run_dir)
         self.faults = PortFaults(run_dir, node, api)

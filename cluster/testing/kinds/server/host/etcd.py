@@ -83,9 +83,17 @@ class Reader:
             for name in ("is_leader", "proposals_committed_total", "proposals_applied_total")
         )
         return GroupSnapshot(
-            0, "leader" if leads else "follower", term=0, vote=0, leader=self._node if leads else 0,
-            last=commit, commit=commit, applied=applied, durable=commit, elections=0,
-        )  # fmt: skip
+            0,
+            "leader" if leads else "follower",
+            term=0,
+            vote=0,
+            leader=self._node if leads else 0,
+            last=commit,
+            commit=commit,
+            applied=applied,
+            durable=commit,
+            elections=0,
+        )
 
     def _own_verdict(self) -> str:
         """Return what etcd's check of its health finds, which needs no user and no leader."""

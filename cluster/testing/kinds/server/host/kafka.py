@@ -114,12 +114,16 @@ class Reader:
         answer = ask(request, metadata.MetadataResponse)
         rows = [
             KafkaPartition(
-                topic.name, x.partition_index, max(0, x.leader_id), x.leader_epoch,
-                tuple(x.replica_nodes), tuple(sorted(x.isr_nodes)),
+                topic.name,
+                x.partition_index,
+                max(0, x.leader_id),
+                x.leader_epoch,
+                tuple(x.replica_nodes),
+                tuple(sorted(x.isr_nodes)),
             )
             for topic in answer.topics
             for x in topic.partitions
-        ]  # fmt: skip
+        ]
         rows.sort(key=lambda row: (not row.is_internal, row.topic, row.number))
         if len(answer.brokers) == self._nodes and not self._has_asked_for_groups:
             # Kafka creates the topic of groups on demand. Until then `coordinator:NAME` would select nothing.
@@ -141,6 +145,14 @@ class Reader:
 
 def _group(role: str, term: int, leader: int, commit: int) -> GroupSnapshot:
     return GroupSnapshot(
-        0, role, term, vote=0, leader=leader,
-        last=commit, commit=commit, applied=commit, durable=commit, elections=0,
-    )  # fmt: skip
+        0,
+        role,
+        term,
+        vote=0,
+        leader=leader,
+        last=commit,
+        commit=commit,
+        applied=commit,
+        durable=commit,
+        elections=0,
+    )

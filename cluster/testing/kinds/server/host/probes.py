@@ -138,9 +138,17 @@ class Reader:
         leads = self._filler.pattern(role.leader).search(answer) is not None
         term, commit = numbers.get("term", 0), numbers.get("commit", 0)
         group = GroupSnapshot(
-            0, "leader" if leads else "follower", term, vote=0, leader=base.node if leads else 0,
-            last=commit, commit=commit, applied=commit, durable=commit, elections=0,
-        )  # fmt: skip
+            0,
+            "leader" if leads else "follower",
+            term,
+            vote=0,
+            leader=base.node if leads else 0,
+            last=commit,
+            commit=commit,
+            applied=commit,
+            durable=commit,
+            elections=0,
+        )
         return replace(base, groups=(group,), server=replace(server, known=(*numbers,)))
 
     def _ask(self, key: str, probe: Probe) -> str:

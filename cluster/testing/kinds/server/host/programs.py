@@ -82,8 +82,13 @@ class Programs:
         environment = environment_for(filler, variables)
         try:
             return self._children.start(
-                words, start, stdout=stdout, stderr=subprocess.STDOUT, cwd=filler.directory, env=environment
-            )  # fmt: skip
+                words,
+                start,
+                stdout=stdout,
+                stderr=subprocess.STDOUT,
+                cwd=filler.directory,
+                env=environment,
+            )
         except (OSError, ValueError) as error:
             raise ServerError(f"{words[0]} cannot be started: {error}") from None
 

@@ -106,9 +106,14 @@ def _why_not_loaded(command: tuple[str, ...]) -> str:
     """With this variable, the adapter ends the program before `main`."""
     try:
         done = subprocess.run(
-            command, env=os.environ | {"RAFTDECK_CHECK": "1"}, stdin=subprocess.DEVNULL,
-            capture_output=True, errors="replace", timeout=_CHECK_S, check=False,
-        )  # fmt: skip
+            command,
+            env=os.environ | {"RAFTDECK_CHECK": "1"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            timeout=_CHECK_S,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         return "the adapter cannot be loaded into it"
     except PermissionError:

@@ -87,8 +87,11 @@ def _compiler() -> list[str]:
 def _compile(compiler: list[str], target: Path, *arguments: str) -> None:
     done = subprocess.run(
         [*compiler, "-o", str(target), *arguments],
-        stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False,
-    )  # fmt: skip
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="replace",
+        check=False,
+    )
     if done.returncode or not target.exists():
         lines = [line for line in done.stderr.splitlines() if "error" in line.lower()]
         why = (lines or done.stderr.splitlines() or [f"exit code {done.returncode}"])[0]
