@@ -125,15 +125,16 @@ def draw_curves(chart: Chart) -> Iterator[Element]:
             yield element("polyline", stroke=colour, points=points, style=_DASHED)
             continue
         yield element("polyline", stroke=colour, points=points)
-        for place, (low, high) in chart.spreads.items() if curve else ():
-            whisker = f"M{x[place] - 5} {y(low)}h10m-5 0V{y(high)}m-5 0h10"
-            yield element(
-                "path",
-                tooltip=f"{figure(low)} to {figure(high)}",
-                stroke=colour,
-                fill="none",
-                d=whisker,
-            )
+        if curve:
+            for place, (low, high) in chart.spreads.items():
+                whisker = f"M{x[place] - 5} {y(low)}h10m-5 0V{y(high)}m-5 0h10"
+                yield element(
+                    "path",
+                    tooltip=f"{figure(low)} to {figure(high)}",
+                    stroke=colour,
+                    fill="none",
+                    d=whisker,
+                )
         for place, value in curve:
             tooltip = f"{name}: {figure(value)}"
             yield element("circle", tooltip=tooltip, fill=colour, cx=x[place], cy=y(value), r=3)

@@ -291,10 +291,11 @@ def _experiment(step: Step, lab: Lab, audience: Audience, unknown: frozenset[str
         audience.show(line)
         seen.append(line)
     seen = [line for line in seen if not line.startswith("$ ")]
-    for line in _observed(step, lab, earlier, seen) if step.messages or step.logs else ():
-        if unknown is None:
-            audience.show_drawn(line)
-        seen.append(line)
+    if step.messages or step.logs:
+        for line in _observed(step, lab, earlier, seen):
+            if unknown is None:
+                audience.show_drawn(line)
+            seen.append(line)
     if unknown is not None and step.logs and (step.do or step.show):
         audience.draw(lab.cluster.frame(), unknown)
     return "\n".join(seen)

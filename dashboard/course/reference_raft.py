@@ -283,9 +283,10 @@ def emit(src: str, dest: str, body: Body) -> None:
 
 def load(node: Node, init: Body, page: Body | None) -> bool:
     """Restore a page of the write-ahead log. Ask for the next, or answer init and return True."""
-    for record in page["entries"] if page else ():
-        node.restore(record)
-        node.stored += 1
+    if page:
+        for record in page["entries"]:
+            node.restore(record)
+            node.stored += 1
     if not page or node.stored < page["last"]:
         emit(node.name, "wal", {"type": "read", "from": node.stored + 1, "msg_id": 1})
         return False

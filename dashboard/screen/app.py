@@ -107,11 +107,12 @@ class DeckApp(StyledApp[int]):
         Textual queues 30 writes. Then it blocks the event loop, and no signal could end the dashboard.
         """
         if writable([STDOUT], 0):
-            for screen in self.screen_stack if self.is_running else ():
-                if isinstance(screen, DeckScreen):
-                    screen.paint()
-                elif isinstance(screen, modals.MenuScreen):
-                    screen.canvas.paint()
+            if self.is_running:
+                for screen in self.screen_stack:
+                    if isinstance(screen, DeckScreen):
+                        screen.paint()
+                    elif isinstance(screen, modals.MenuScreen):
+                        screen.canvas.paint()
         elif not self._is_paint_due:
             # Not `add_writer`: on macOS the loop uses kqueue, which does not support every terminal.
             self._is_paint_due = True

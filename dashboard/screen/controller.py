@@ -363,10 +363,11 @@ class Controller:
     def _page_hint(self, name: str) -> str:
         """Say on which page a key works; empty if it works on none."""
         for page in PAGES.values():
-            for key in self.offered(page.keys) if name not in SELECTING else ():
-                if name in key.names and not self.refusal(page.opener):
-                    label = key.labels[key.names.index(name)]
-                    return f"{label} ({key.command}) works on the page {page.title}, which {page.opener.labels[0]} opens"
+            if name not in SELECTING:
+                for key in self.offered(page.keys):
+                    if name in key.names and not self.refusal(page.opener):
+                        label = key.labels[key.names.index(name)]
+                        return f"{label} ({key.command}) works on the page {page.title}, which {page.opener.labels[0]} opens"
         return ""
 
     def run(self, key: Key) -> None:

@@ -77,8 +77,9 @@ class PaperApp(StyledApp[None]):
     def on_mount(self) -> None:
         """Begin to draw, and let signals end the screen."""
         self.set_interval(TICK_S, self.canvas.paint)
-        for number in () if self.is_headless else (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, self.exit)
+        if not self.is_headless:
+            for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+                asyncio.get_running_loop().add_signal_handler(number, self.exit)
 
     def on_key(self, event: events.Key) -> None:
         """Choose an entry size, or leave."""

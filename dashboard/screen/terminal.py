@@ -88,8 +88,9 @@ class TerminalApp[Result](App[Result]):
     def run(self, **options: Any) -> Result | None:
         """Run until the application or its terminal ends."""
         self._terminal_fds = tuple(filter(os.isatty, range(3))) if os.isatty(0) else ()
-        for name in ("COLUMNS", "LINES") if self._terminal_fds else ():
-            os.environ.pop(name, None)  # Textual would believe them more than the terminal
+        if self._terminal_fds:
+            for name in ("COLUMNS", "LINES"):
+                os.environ.pop(name, None)  # Textual would believe them more than the terminal
         encoding = sys.__stdout__.encoding if sys.__stdout__ else None
         screen = 1 if os.isatty(1) else 2  # in a browser's tab, stdout carries Textual's protocol
         buffered = io.BufferedWriter(_Output(screen, "w", closefd=False))

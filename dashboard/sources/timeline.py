@@ -215,9 +215,10 @@ class Timeline:
     def _shown_at(self, event: Event, frame_at: Callable[[int], ClusterFrame | None]) -> int:
         """An election is dated back to when it was won, and its winner's status can come frames later."""
         after = self.source.moments(event.unix_ms - 1, event.unix_ms + LATE_MS)
-        for moment in after if event.kind == "leader" else ():
-            if (frame := frame_at(moment)) and event.node in frame.claimants(event.group or 0):
-                return moment
+        if event.kind == "leader":
+            for moment in after:
+                if (frame := frame_at(moment)) and event.node in frame.claimants(event.group or 0):
+                    return moment
         return after[0] if after else event.unix_ms
 
     def mark(self, text: str) -> None:

@@ -98,8 +98,9 @@ def write_for(producer: Producer, seconds: float) -> float:
     began, before, flying = time.monotonic(), producer.acknowledged, deque[Receipt]()
     while time.monotonic() < began + seconds:
         flying.append(producer.send_many([Record(VALUE) for _ in range(OUTSTANDING // 4)]))
-        for future in flying.popleft().futures if len(flying) == 4 else ():
-            future.result()
+        if len(flying) == 4:
+            for future in flying.popleft().futures:
+                future.result()
     producer.flush()
     return (producer.acknowledged - before) / (time.monotonic() - began)
 

@@ -89,8 +89,9 @@ class _Trial:
         first = int(await transaction.get(keys[0]) or 0)
         await loop.sleep(chance.randrange(WORK_NS_MAX))
         low, high = sorted([first, int(await transaction.get(keys[1]) or 0)])
-        for key in keys if writes else ():
-            transaction.put(key, b"%d" % (high + 1))
+        if writes:
+            for key in keys:
+                transaction.put(key, b"%d" % (high + 1))
         await transaction.commit()
         self._counts["anomalies"] += low != high or (writes and high + 1 in self._written[pair])
         self._counts["stale"] += low < acknowledged

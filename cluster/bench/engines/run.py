@@ -153,9 +153,12 @@ def _grown(name: str, bench: EnginesBench, say: Say) -> list[Row]:
 
 def _single_puts(store: _Store, count: int, size_gb: int) -> Row:
     row = store.insert(count, SINGLE_BYTES)
-    for put_bytes in OTHER_SINGLE_BYTES if size_gb == SIZES_GB[-1] else ():
-        other = store.insert(count, put_bytes)
-        row |= {f"{name}_{put_bytes}": other[name] for name in ("single_pages", "single_device")}
+    if size_gb == SIZES_GB[-1]:
+        for put_bytes in OTHER_SINGLE_BYTES:
+            other = store.insert(count, put_bytes)
+            row |= {
+                f"{name}_{put_bytes}": other[name] for name in ("single_pages", "single_device")
+            }
     return row
 
 

@@ -116,15 +116,16 @@ class EtcdBench(Bench):
             ratios.append(
                 judge("gateway_vs_etcd", quotient(rates["raftdeck"], rates["etcd"]), None)
             )
-        for engine in self.engines if "keys" in self.parts else ():
-            say(f"{engine}: {self.keys:,} keys")
-            row = _many_keys(engine, self)
-            rows.append({"section": "keys", "engine": engine, "keys": self.keys, **row})
-            ratios += [
-                limit(f"restart_s_{engine}", row["restart_s"], 10),
-                judge(f"scan_keys_per_s_{engine}", row["scan_per_s"], 200_000),
-                limit(f"compaction_p99_ms_{engine}", row["compaction_p99_ms"], 100),
-            ]
+        if "keys" in self.parts:
+            for engine in self.engines:
+                say(f"{engine}: {self.keys:,} keys")
+                row = _many_keys(engine, self)
+                rows.append({"section": "keys", "engine": engine, "keys": self.keys, **row})
+                ratios += [
+                    limit(f"restart_s_{engine}", row["restart_s"], 10),
+                    judge(f"scan_keys_per_s_{engine}", row["scan_per_s"], 200_000),
+                    limit(f"compaction_p99_ms_{engine}", row["compaction_p99_ms"], 100),
+                ]
         if "calls" in self.parts:
             sides = _calls(self, say)
             rows += [{"section": "calls", "who": who, **row} for who, row in sides.items()]

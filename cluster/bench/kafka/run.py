@@ -94,9 +94,10 @@ class KafkaBench(Bench):
                 taken = by_turns(parts[part](cluster, admin, self), self.rounds, say)
             rows += ({"section": part, "who": who, **medians_of(own)} for who, own in taken.items())
         by_name, ratios = {(row["section"], row["who"]): row for row in rows}, []
-        for name in ("produce", "consume") if "records" in self.parts else ():
-            rates = (by_name["records", who][f"{name}_per_s"] for who in (KAFKA, NATIVE))
-            ratios.append(judge(f"{name}_vs_dlog", quotient(*rates), None))
+        if "records" in self.parts:
+            for name in ("produce", "consume"):
+                rates = (by_name["records", who][f"{name}_per_s"] for who in (KAFKA, NATIVE))
+                ratios.append(judge(f"{name}_vs_dlog", quotient(*rates), None))
         return Results(rows, ratios + transactions.ratios(rows))
 
 

@@ -126,11 +126,12 @@ class ReplicationBench(Bench):
         for nodes in filter(self.cases, self.nodes):
             rows += _beside_bare_pipe(self, nodes, say)
         rows += [run(self, say) for part, run in _OTHER_PARTS.items() if part in self.parts]
-        for nodes in self.writer_nodes if "writers" in self.parts else ():
-            turns, with_etcd = (self.rounds, self.seconds), "peers" in self.parts
-            rows += writers.rows(
-                self.directory, nodes, self.writer_counts, turns, say, with_etcd=with_etcd
-            )
+        if "writers" in self.parts:
+            for nodes in self.writer_nodes:
+                turns, with_etcd = (self.rounds, self.seconds), "peers" in self.parts
+                rows += writers.rows(
+                    self.directory, nodes, self.writer_counts, turns, say, with_etcd=with_etcd
+                )
         if "hardware" in self.parts:
             for name in dict.fromkeys(self.rows or HARDWARE_ROWS):
                 rows.append(HARDWARE_ROWS[name](self.directory, self.duration, say))

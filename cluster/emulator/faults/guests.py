@@ -54,9 +54,10 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
             f"{verb.command} --files is only for a cluster with --server or --bin"
         )
     how = "write type:NAME" if kind.names_messages else "type:NAME is only for a cluster with --bin"
-    for word in str(given["messages"]).split(",") if "messages" in given else ():
-        if word.startswith("type:") != kind.names_messages:
-            raise UsageError(f"--messages {word}: these nodes send no such message; {how}")
+    if "messages" in given:
+        for word in str(given["messages"]).split(","):
+            if word.startswith("type:") != kind.names_messages:
+                raise UsageError(f"--messages {word}: these nodes send no such message; {how}")
 
 
 def check_watchable(what: str, kind: NodeKind) -> None:

@@ -152,8 +152,9 @@ def frame_document(body: bytes, full: bytes | None) -> tuple[int, dict[str, Any]
     """Return `events_to` and the encoded frame of a record. `full` is the base of a DELTA record."""
     document = _unpacked(body) if full is None else _changed(_unpacked(full), _unpacked(body))
     for part in document["nodes"]:
-        for group in part["snapshot"]["groups"] if part["snapshot"] else ():
-            group["quiescent"] = group.pop("resting", False)
+        if part["snapshot"]:
+            for group in part["snapshot"]["groups"]:
+                group["quiescent"] = group.pop("resting", False)
     return document.pop("events_to"), document
 
 

@@ -215,12 +215,13 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
                 lines.append(f"bottleneck: {frame.write_time.verdict}")
     lines += read_lines(frame)
     lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
-    for part in frame.nodes if frame.kind.reports_log else ():
-        if not part.process.state.alive and (state := part.last_group(group)):
-            lines.append(
-                f"{frame.names(part.node)} last reported on disk:"
-                f" term {state.term}, entries up to {state.durable:,}"
-            )
+    if frame.kind.reports_log:
+        for part in frame.nodes:
+            if not part.process.state.alive and (state := part.last_group(group)):
+                lines.append(
+                    f"{frame.names(part.node)} last reported on disk:"
+                    f" term {state.term}, entries up to {state.durable:,}"
+                )
     return lines
 
 

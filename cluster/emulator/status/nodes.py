@@ -207,9 +207,10 @@ class NodeFrame:
 
     def silence_ms(self, peer: int) -> float | None:
         """Return for how long this node had waited in vain for a peer; infinity: never. None if unknown."""
-        for link in self.snapshot.links if self.snapshot else ():
-            if link.node == peer:
-                return inf if link.heard_ago_ns < 0 else link.overdue_ns / 1e6
+        if self.snapshot:
+            for link in self.snapshot.links:
+                if link.node == peer:
+                    return inf if link.heard_ago_ns < 0 else link.overdue_ns / 1e6
         return None
 
     def has_heard(self, peer: int) -> bool:

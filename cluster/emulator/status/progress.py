@@ -94,8 +94,9 @@ def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
     """Return the nodes that answer, for group 0 and for each group that is awake on some node."""
     groups = defaultdict(list)
     for part in frame.nodes:
-        for state in part.snapshot.groups if part.fresh and part.snapshot else ():
-            groups[state.group].append((part, state))
+        if part.fresh and part.snapshot:
+            for state in part.snapshot.groups:
+                groups[state.group].append((part, state))
     return {
         group: [_Member(*member) for member in members]
         for group, members in groups.items()

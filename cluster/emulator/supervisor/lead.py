@@ -67,13 +67,14 @@ def lead(
         if now > waited_at + patience_s or now > hopeful_at + _HOPELESS_S:
             raise OperationFailedError(_why_not(frame, node, min(sample.values(), default=0)))
         outcome = "leads now"
-        for old, group in sample.items() if now >= ask_at else ():
-            if not _may_ask(frame, group, node, is_first=(group, old) not in tried):
-                continue
-            if (yield from asked(old, "transfer", {"to": node})) != "behind":
-                tried.add((group, old))
-            elif left_s > 0:
-                waited_at, ask_at = now, now + _AGAIN_S
+        if now >= ask_at:
+            for old, group in sample.items():
+                if not _may_ask(frame, group, node, is_first=(group, old) not in tried):
+                    continue
+                if (yield from asked(old, "transfer", {"to": node})) != "behind":
+                    tried.add((group, old))
+                elif left_s > 0:
+                    waited_at, ask_at = now, now + _AGAIN_S
         yield
 
 

@@ -147,8 +147,9 @@ class Host(Wrapper):
                 admin.handle_ready(now)
             streams.dispatch(events)
             network.release(now)
-            for reply in self._wal.replies(now) if self._wal is not None else ():
-                network.pass_reply(reply, decode_line(reply.line())[1])
+            if self._wal is not None:
+                for reply in self._wal.replies(now):
+                    network.pass_reply(reply, decode_line(reply.line())[1])
             if now >= look_ns or self._has_child_news:
                 look_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
                 self._look(now)

@@ -20,9 +20,10 @@ def draw(notes: list[Note], draws: Stream, wishes: Losses) -> None:
     """Add random losses of one file to `wishes`."""
     kept = len(notes) if draws.chance(500) else draws.between(0, len(notes))
     odds = draws.pick((0, 100, 500, 900))
-    for note in notes[:kept] if odds else ():
-        torn = {n for n in written_sectors(note.operation) if draws.chance(odds)}
-        wishes.torn[note.operation.number] = torn
+    if odds:
+        for note in notes[:kept]:
+            torn = {n for n in written_sectors(note.operation) if draws.chance(odds)}
+            wishes.torn[note.operation.number] = torn
     wishes.dropped.update(note.operation.number for note in notes[kept:])
     if draws.chance(250):  # the length is ahead of the data
         for note in notes[kept : draws.between(kept, len(notes)) + 1]:

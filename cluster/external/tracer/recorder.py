@@ -206,12 +206,16 @@ class Recorder:
 def _spared(sync: Operation, notes: Sequence[Note]) -> frozenset[int]:
     """Return the overwrites outside the range of an `msync`. A new length is stored, with all that came before it."""
     spared = set[int]()
-    for note in reversed(notes) if sync.is_mapped and sync.size else ():
-        change = note.operation
-        if change.number > sync.number:
-            continue
-        if change.kind != "write" or change.growth:
-            break
-        if change.offset + change.size <= sync.offset or change.offset >= sync.offset + sync.size:
-            spared.add(change.number)
+    if sync.is_mapped and sync.size:
+        for note in reversed(notes):
+            change = note.operation
+            if change.number > sync.number:
+                continue
+            if change.kind != "write" or change.growth:
+                break
+            if (
+                change.offset + change.size <= sync.offset
+                or change.offset >= sync.offset + sync.size
+            ):
+                spared.add(change.number)
     return frozenset(spared)

@@ -149,12 +149,13 @@ class Shelf:
 
     def clear(self, top: Path) -> None:
         """Remove a directory, but keep the lent files in it that are unchanged, and that nobody has open."""
-        for path, status in tree.walk(top) if self._lent else ():
-            with contextlib.suppress(OSError):  # it is copied again
-                if (source := self.source_of(path, status)) and _is_closed(path):
-                    del self._lent[inode_of(status)]
-                    os.link(path, self._path_of(source))
-                    self._kept[source] = 512 * status.st_blocks
+        if self._lent:
+            for path, status in tree.walk(top):
+                with contextlib.suppress(OSError):  # it is copied again
+                    if (source := self.source_of(path, status)) and _is_closed(path):
+                        del self._lent[inode_of(status)]
+                        os.link(path, self._path_of(source))
+                        self._kept[source] = 512 * status.st_blocks
         tree.remove(top)
 
     def _path_of(self, source: Inode) -> Path:

@@ -40,8 +40,9 @@ class OwnKeys:
     def __init__(self, chunks: Iterator[bytes] | None) -> None:
         """None: group 0 has never had an entry."""
         self._engine = MemoryEngine[Any]()
-        for rows in () if chunks is None else read_rows(chunks):
-            self._engine.batch([row[:2] for row in rows if row[0].startswith(_KEPT)])
+        if chunks is not None:
+            for rows in read_rows(chunks):
+                self._engine.batch([row[:2] for row in rows if row[0].startswith(_KEPT)])
         self._state = State(self._engine)
         self.catalog = Catalog()
         """Empty if somebody has deleted or overwritten its key."""

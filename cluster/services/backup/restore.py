@@ -108,10 +108,11 @@ def restore_cluster(source: Source, spec: ClusterSpec, *, show: Show = show_noth
             _write_group(spec, directory, replace(state, chunks=chunks))
         for state in adapted.partition_groups():
             _write_group(spec, directory, state)
-        for node in spec.wanted_voters if logs.manifest.batches else ():
-            owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
-            batches = logs.shown_batches(show, f"writing the records of n{node}")
-            write_store(directory / f"n{node}", owner, adapted.batches_of(node, batches))
+        if logs.manifest.batches:
+            for node in spec.wanted_voters:
+                owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
+                batches = logs.shown_batches(show, f"writing the records of n{node}")
+                write_store(directory / f"n{node}", owner, adapted.batches_of(node, batches))
         if logs.manifest.files:
             show("writing the archive")
             _write_archive(directory / DIRECTORY, logs)

@@ -154,8 +154,9 @@ class _Parser:
         name = name.removeprefix(".") if name.count(".") == 1 else name
         space, _, short = name.rpartition(".")
         self._check_name("a type", short)
-        for part in space.split(".") if space else ():
-            self._check_name("a part of a namespace", part)
+        if space:
+            for part in space.split("."):
+                self._check_name("a part of a namespace", part)
         self._check(name not in PRIMITIVES, f"a type cannot have the name {name}")
         first = new = self._named.setdefault(name, Type("", name))
         if first.kind:

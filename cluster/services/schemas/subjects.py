@@ -243,17 +243,18 @@ def normalized(text: str, *, stored: bool = False) -> str:
             )
         shape = avro_types.printed(root, only_shape=True)
         # Earlier releases stored what the package prints, and the same schema must get the same text and id.
-        for candidate in (text, own) if own.count('"name"') <= _PRINTED_NAMES_MAX else ():
-            with contextlib.suppress(InvalidSchemaError, ValueError):
-                # The package defines a named decimal again at each of its uses, and omits an empty namespace.
-                schema, types = _parsed(candidate)
-                with contextlib.suppress(InvalidSchemaError):
-                    if (
-                        list(_parsed(printed := str(schema))[1]) == list(types)
-                        and _shape(printed) == shape
-                    ):
-                        return printed
-                return json.dumps(json.loads(candidate))
+        if own.count('"name"') <= _PRINTED_NAMES_MAX:
+            for candidate in (text, own):
+                with contextlib.suppress(InvalidSchemaError, ValueError):
+                    # The package defines a named decimal again at each of its uses, and omits an empty namespace.
+                    schema, types = _parsed(candidate)
+                    with contextlib.suppress(InvalidSchemaError):
+                        if (
+                            list(_parsed(printed := str(schema))[1]) == list(types)
+                            and _shape(printed) == shape
+                        ):
+                            return printed
+                    return json.dumps(json.loads(candidate))
         return own
 
 

@@ -302,14 +302,15 @@ def agreed(columns: Mapping[Path, Column], own: dict[Path, Format]) -> dict[Path
     types = {path: type_of(own[path]) for path, x in columns.items() if x.has_values}
     if not types and len(set(own.values())) == 1:
         return own
-    for kind in () if pa.string() in types.values() else dict.fromkeys(types.values()):
-        choices = {
-            path: choice
-            for path, column in columns.items()
-            if (choice := own[path] if types.get(path) == kind else column.widened(kind))
-        }
-        if len(choices) == len(columns):
-            return choices
+    if pa.string() not in types.values():
+        for kind in dict.fromkeys(types.values()):
+            choices = {
+                path: choice
+                for path, column in columns.items()
+                if (choice := own[path] if types.get(path) == kind else column.widened(kind))
+            }
+            if len(choices) == len(columns):
+                return choices
     return dict.fromkeys(own, TEXT)
 
 

@@ -128,9 +128,10 @@ class _Tracer:
 
     def outputs(self, node: exp.Expr, scope: _Scope) -> list[_Output]:
         """Note the usages inside a query or a table, and return its columns."""
-        for table in node.args["with_"].expressions if node.args.get("with_") else ():
-            own = _renamed(self.outputs(table.this, scope), table)
-            scope = scope._replace(tables={**scope.tables, name_of(table.args["alias"]): own})
+        if node.args.get("with_"):
+            for table in node.args["with_"].expressions:
+                own = _renamed(self.outputs(table.this, scope), table)
+                scope = scope._replace(tables={**scope.tables, name_of(table.args["alias"]): own})
         sources: list[_Output] = []
         if isinstance(node, exp.Select):
             sources = self._sources(node, scope)

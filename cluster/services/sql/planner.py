@@ -197,10 +197,11 @@ class Planner:
         for as_text in dict.fromkeys(x | needed for x in choices):
             if not self._date_error(plain, as_text, days - as_text):
                 yield plain, as_text, False
-        for as_text in choices if needed or days else []:
-            error = self._date_error(cast, as_text, days - as_text)
-            adds_days = "arithmetic" in error or "temporal operation" in error
-            yield cast, as_text, bool(error) and not adds_days
+        if needed or days:
+            for as_text in choices:
+                error = self._date_error(cast, as_text, days - as_text)
+                adds_days = "arithmetic" in error or "temporal operation" in error
+                yield cast, as_text, bool(error) and not adds_days
 
     def _uses(
         self, query: str, tree: exp.Expr, typed: list[tuple[str, Keys]]

@@ -151,15 +151,20 @@ def _trace(admin: Admin, term: int, waiting: deque[Record]) -> int:
     if report.now.phase != "active" or report.now.term == term:
         return term
     trace, to_unix_ns = secrets.token_hex(8), time.time_ns() - time.monotonic_ns()
-    for (name, began), (_, ended) in pairwise(report.began_ns.items()) if term else ():
-        fields = {
-            "node": report.now.sequencer,
-            "term": report.now.term,
-            "duration_ms": (ended - began) / 1e6,
-        }
-        waiting.append(
-            _row(
-                max(1, (began + to_unix_ns) // 1_000_000), "span", trace=trace, name=name, **fields
+    if term:
+        for (name, began), (_, ended) in pairwise(report.began_ns.items()):
+            fields = {
+                "node": report.now.sequencer,
+                "term": report.now.term,
+                "duration_ms": (ended - began) / 1e6,
+            }
+            waiting.append(
+                _row(
+                    max(1, (began + to_unix_ns) // 1_000_000),
+                    "span",
+                    trace=trace,
+                    name=name,
+                    **fields,
+                )
             )
-        )
     return report.now.term

@@ -94,12 +94,13 @@ def described(op: Operation) -> str:
 def _steps(value: Hashable) -> list[tuple[str, Hashable, Hashable]]:
     """Return the steps of a transaction; none for any other value."""
     found = []
-    for step in value if isinstance(value, tuple) else ():
-        match step:
-            case (str(f), key, item) if verb := _VERBS.get(f.removeprefix(":")):
-                found.append((verb, key, item))
-            case _:
-                return []
+    if isinstance(value, tuple):
+        for step in value:
+            match step:
+                case (str(f), key, item) if verb := _VERBS.get(f.removeprefix(":")):
+                    found.append((verb, key, item))
+                case _:
+                    return []
     return found
 
 

@@ -175,10 +175,11 @@ class Campaign:
         signs, evidence = dict[str, int](), result.evidence
         if evidence.scenario.kind.runs_raft:
             signs[SNAPSHOTS_SENT] = sum(bool(x.snapshot_bytes) for x in evidence.returns)
-        for log in result.directory.glob("logs/n[0-9]*.log") if self._space.counts else ():
-            text = log.read_text("utf-8", errors="replace")
-            for name, pattern in self._space.counts.items():
-                count(signs, name, len(re.findall(pattern, text)))
+        if self._space.counts:
+            for log in result.directory.glob("logs/n[0-9]*.log"):
+                text = log.read_text("utf-8", errors="replace")
+                for name, pattern in self._space.counts.items():
+                    count(signs, name, len(re.findall(pattern, text)))
         return signs
 
 

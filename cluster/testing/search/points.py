@@ -97,9 +97,10 @@ def _likely_points(state: State) -> list[Point]:
 
 
 def _sightings(path: Path) -> Iterator[Sighting]:
-    for line in path.read_bytes().splitlines() if path.exists() else ():
-        with contextlib.suppress(msgspec.DecodeError):  # the disk was full in the middle of it
-            yield msgspec.json.decode(line, type=Sighting)
+    if path.exists():
+        for line in path.read_bytes().splitlines():
+            with contextlib.suppress(msgspec.DecodeError):  # the disk was full in the middle of it
+                yield msgspec.json.decode(line, type=Sighting)
 
 
 def _activity(evidence: Evidence, seen: Sighting) -> str:

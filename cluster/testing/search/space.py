@@ -115,10 +115,11 @@ class Space:
             traffic = replace(traffic, roaming=True)
         if setup.is_expensive:
             traffic = replace(traffic, expensive_percent=EXPENSIVE_PERCENT)
-        for name in () if self._server else setup.settings:
-            shape = replace(shape, **_OWN_SETTINGS.get(name, {}))
-            if name == _SHORT_LOG:
-                steps = [Step(do=parse_command("tune --kept-bytes 16KiB")), *steps]
+        if not self._server:
+            for name in setup.settings:
+                shape = replace(shape, **_OWN_SETTINGS.get(name, {}))
+                if name == _SHORT_LOG:
+                    steps = [Step(do=parse_command("tune --kept-bytes 16KiB")), *steps]
         return replace(
             base,
             name=NAME,
@@ -190,9 +191,10 @@ class Space:
         samples |= {kind: samples[same] for kind, same in EARLY.items()}
         samples |= {kind: f"disk at n1 wal.sync.before {x}" for kind, x in AT_POINTS.items()}
         samples[LASTING] = samples["partition"]
-        for one in self._server.declared if self._server else ():
-            if one.is_action and one.name != self.log_cut.action:
-                samples[ACTION + one.name] = f"node fault n1 {one.name}"
+        if self._server:
+            for one in self._server.declared:
+                if one.is_action and one.name != self.log_cut.action:
+                    samples[ACTION + one.name] = f"node fault n1 {one.name}"
         for kind, line in samples.items():
             if why := self._refusal(parse_fault(line)):
                 self.left_out[kind] = why

@@ -466,9 +466,10 @@ class _SimulatedSystem(SteppedSystem):
         seen = {node: _progress(node, kind) for node in nodes}
         for _ in self._hold(fault):
             yield
-            for node in () if is_at_once else nodes:
-                before, seen[node] = seen[node], _progress(node, kind)
-                fault.struck(seen[node] > before)
+            if not is_at_once:
+                for node in nodes:
+                    before, seen[node] = seen[node], _progress(node, kind)
+                    fault.struck(seen[node] > before)
         repair()
         if hit and kind in (FaultKind.WIPE, FaultKind.ROT):
             fault.notes.append("the damage stays, so the node is replaced")

@@ -155,8 +155,9 @@ def up(
     spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
     if spec.wal.commit == "buffered":
         note("buffered logs: acknowledged writes survive a killed process, but not a power cut")
-    for warning in () if server else spec.idle_settings():
-        note(f"warning: {warning}")
+    if not server:
+        for warning in spec.idle_settings():
+            note(f"warning: {warning}")
     note_release_of(spec.name)
     began = time.monotonic()
     # With --detach too, the cluster ends with this process until the command has announced it.

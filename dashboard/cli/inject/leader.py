@@ -126,8 +126,9 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     else:
         for node, text in found.waiting.items():
             click.echo(f"{frame.names(node)}  {text}")
-    for line in () if as_json else found.ballots:
-        click.echo(f"  {line}")
+    if not as_json:
+        for line in found.ballots:
+            click.echo(f"  {line}")
     if found.leader is None:
         lost = lost_quorum(frame) or why_leader_unknown(frame, group)
         raise CommandError(Exit.NO_QUORUM, lost or f"no node leads group {group} yet")

@@ -215,9 +215,10 @@ def _directories(cluster: str | None) -> Iterator[Path]:
         raise CommandError(Exit.USAGE, f"the engine of {spec.name} is {spec.engine}, not ledger")
     spec.require_local("ledger verify")
     yield from ended
-    for node in spec.node_ids if spec.engine == "ledger" else ():
-        yield from sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{DAMAGED}"))
-        yield from (spec.node_dir(node) / ENGINE_DIRECTORY / str(n) for n in range(spec.groups))
+    if spec.engine == "ledger":
+        for node in spec.node_ids:
+            yield from sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{DAMAGED}"))
+            yield from (spec.node_dir(node) / ENGINE_DIRECTORY / str(n) for n in range(spec.groups))
 
 
 def _earlier(path: Path | None) -> SignedHead | None:

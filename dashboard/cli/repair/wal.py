@@ -263,12 +263,13 @@ def _stat_lines(document: Document) -> Iterator[str]:
     if document["torn_tail"] is not None:
         at = document["torn_tail"]["at"]
         yield f"torn tail  {at['segment']}, byte {at['byte']}"
-    for group in () if records else document["groups"]:
-        vote = f"vote for {NUMBERED(group['vote'])}" if group["vote"] else "no vote"
-        first, last = group["released"] + 1, group["last"]
-        entries = f"entries {first} to {last}" if first <= last else f"no entries after {last}"
-        size = f"{counted(group['batches'], 'batch', 'batches')}, {group['bytes']} bytes"
-        yield f"group {group['group']:<4} term {group['term']}, {vote}, {entries}, {size}"
+    if not records:
+        for group in document["groups"]:
+            vote = f"vote for {NUMBERED(group['vote'])}" if group["vote"] else "no vote"
+            first, last = group["released"] + 1, group["last"]
+            entries = f"entries {first} to {last}" if first <= last else f"no entries after {last}"
+            size = f"{counted(group['batches'], 'batch', 'batches')}, {group['bytes']} bytes"
+            yield f"group {group['group']:<4} term {group['term']}, {vote}, {entries}, {size}"
 
 
 # ---- repair ------------------------------------------------------------------------------------

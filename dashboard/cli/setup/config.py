@@ -46,10 +46,11 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
     """
     from cluster.emulator.knobs.hardware import with_hardware
 
-    for name in () if where is None else ("cluster", "data" if os.sep in where else "name"):
-        if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
-            values[name] = where
-            ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
+    if where is not None:
+        for name in ("cluster", "data" if os.sep in where else "name"):
+            if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+                values[name] = where
+                ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
     given = {name: value for name, value in values.items() if value is not None}
     resolved = with_hardware(given) if given.get("hardware") else {}
     chosen = where or given.get("cluster") or given.get("data") or given.get("name")

@@ -27,17 +27,18 @@ def search(words: Sequence[str], pages: Mapping[str, Path]) -> list[Hit]:
     hits = []
     for page, path in pages.items():
         found = []
-        for heading, lines in _sections(path) if words and path.suffix == ".md" else ():
-            title, text = f"{page} {heading}", " ".join([heading, *lines])
-            if all(word.search(text) for word in wanted):
-                score = sum(
-                    log(1 + len(x.findall(text))) + _HEADING_WEIGHT * bool(x.search(title))
-                    for x in (*wanted, phrase)
-                )
-                sentences = re.split(r"(?<=[.:]) | *\| *|```\w*", " ".join(lines))
-                line = max(sentences, key=lambda x: sum(bool(w.search(x)) for w in wanted))
-                weight = _FOLDER_WEIGHTS.get(page.partition("/")[0], 1)
-                found.append(Hit(score * weight, page, heading, line))
+        if words and path.suffix == ".md":
+            for heading, lines in _sections(path):
+                title, text = f"{page} {heading}", " ".join([heading, *lines])
+                if all(word.search(text) for word in wanted):
+                    score = sum(
+                        log(1 + len(x.findall(text))) + _HEADING_WEIGHT * bool(x.search(title))
+                        for x in (*wanted, phrase)
+                    )
+                    sentences = re.split(r"(?<=[.:]) | *\| *|```\w*", " ".join(lines))
+                    line = max(sentences, key=lambda x: sum(bool(w.search(x)) for w in wanted))
+                    weight = _FOLDER_WEIGHTS.get(page.partition("/")[0], 1)
+                    found.append(Hit(score * weight, page, heading, line))
         hits += sorted(found)[-1:]
     return sorted(hits, reverse=True)
 

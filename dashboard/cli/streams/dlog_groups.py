@@ -37,11 +37,12 @@ def _rows(admin: Admin, group: str) -> list[dict[str, Any]]:
     head = {"group": group, "members": count, "generation": number}
     for log in admin.logs():
         own = {n: offsets[x.id].offset for n, x in enumerate(log.partitions) if x.id in offsets}
-        for n, span in admin.offsets(log.name, own).items() if own else ():
-            rows.append(
-                head
-                | {"log": log.name, "partition": n, "offset": own[n], "lag": span.stop - own[n]}
-            )
+        if own:
+            for n, span in admin.offsets(log.name, own).items():
+                rows.append(
+                    head
+                    | {"log": log.name, "partition": n, "offset": own[n], "lag": span.stop - own[n]}
+                )
     return rows or ([head | dict.fromkeys(("log", "partition", "offset", "lag"))] if count else [])
 
 

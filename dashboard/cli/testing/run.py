@@ -238,8 +238,9 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     if overrides.interval_s and not plan.scenario.nemesis.faults:
         raise UsageError("--nemesis-interval needs kinds of faults; name them with --nemesis")
     spec = plan.spec(0, given["out"])
-    for text in () if server else spec.idle_settings():
-        note(f"warning: {text}")
+    if not server:
+        for text in spec.idle_settings():
+            note(f"warning: {text}")
     return plan
 
 

@@ -171,10 +171,11 @@ class LocalBackend:
     def _totals(self, node: psutil.Process) -> tuple[float, int]:
         """Return the CPU seconds and the resident bytes of a node, with the children that run its engine."""
         cpu_s, rss_bytes = sum(node.cpu_times()[:2]), node.memory_info().rss
-        for child in children_of(node.pid) if self._config.engine == BADGER else ():
-            with contextlib.suppress(psutil.Error):  # it has just ended
-                cpu_s += sum(child.cpu_times()[:2])
-                rss_bytes += child.memory_info().rss
+        if self._config.engine == BADGER:
+            for child in children_of(node.pid):
+                with contextlib.suppress(psutil.Error):  # it has just ended
+                    cpu_s += sum(child.cpu_times()[:2])
+                    rss_bytes += child.memory_info().rss
         return cpu_s, rss_bytes
 
     def _is_frozen(self, process: psutil.Process, now: float) -> bool:

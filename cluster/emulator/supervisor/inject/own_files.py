@@ -104,14 +104,15 @@ def regular_files(root: Path) -> dict[str, int]:
 
 
 def _regular(root: Path) -> Iterator[tuple[str, os.stat_result]]:
-    for directory, _, names in () if root.is_symlink() else os.walk(root):
-        for path in (Path(directory, name) for name in names):
-            try:
-                status = path.lstat()
-            except FileNotFoundError:  # the node runs
-                continue
-            if stat.S_ISREG(status.st_mode):
-                yield str(path.relative_to(root)), status
+    if not root.is_symlink():
+        for directory, _, names in os.walk(root):
+            for path in (Path(directory, name) for name in names):
+                try:
+                    status = path.lstat()
+                except FileNotFoundError:  # the node runs
+                    continue
+                if stat.S_ISREG(status.st_mode):
+                    yield str(path.relative_to(root)), status
 
 
 def matching(root: Path, pattern: str, node_name: str) -> list[str]:

@@ -109,9 +109,10 @@ class _Keeper:
 
     def _stop(self, order: Stop) -> None:
         self._kill_at = time.monotonic() + (GRACE_S if self._kill_at is None else 0)
-        for pid in self._family.attached() if order.signal else ():
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, order.signal)  # not its group, which may be raftdeck's too
+        if order.signal:
+            for pid in self._family.attached():
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, order.signal)  # not its group, which may be raftdeck's too
 
     def _kill(self) -> None:
         self._family.kill()

@@ -167,12 +167,13 @@ def _narrowed(right: Operation, wrong: Operation, history: History) -> tuple[Ope
     if not (isinstance(right.result, tuple) and isinstance(wrong.result, tuple)):
         return right, wrong
     gone, place = set(right.result).difference(wrong.result), (wrong.f, wrong.key, node_of(wrong))
-    for op in history.operations if gone else ():
-        is_alike = (
-            right.ret < op.call and op.ret < wrong.ret and (op.f, op.key, node_of(op)) == place
-        )
-        if is_alike and isinstance(op.result, tuple) and gone.isdisjoint(op.result):
-            return right, op
+    if gone:
+        for op in history.operations:
+            is_alike = (
+                right.ret < op.call and op.ret < wrong.ret and (op.f, op.key, node_of(op)) == place
+            )
+            if is_alike and isinstance(op.result, tuple) and gone.isdisjoint(op.result):
+                return right, op
     return right, wrong
 
 

@@ -294,14 +294,18 @@ class Charts:
             return round(HEIGHT * (1 - min(1, share(value))), 1)
 
         shapes, faults = [], self.setting.faults
-        for fault in faults if len(faults) <= BANDS_MAX else ():
-            begin, end = self._axis.x(fault.begin), self._axis.x(fault.end)
-            size = {"x": begin, "width": max(2, end - begin), "height": HEIGHT}
-            shapes.append(element("rect", f"{fault.style} band", "", tooltip=fault.text, **size))
-        for at_s, text in self._changes if len(self._changes) <= BANDS_MAX else ():
-            shapes.append(
-                element("path", "change", tooltip=text, d=f"M{self._axis.x(at_s)} 0V{HEIGHT}")
-            )
+        if len(faults) <= BANDS_MAX:
+            for fault in faults:
+                begin, end = self._axis.x(fault.begin), self._axis.x(fault.end)
+                size = {"x": begin, "width": max(2, end - begin), "height": HEIGHT}
+                shapes.append(
+                    element("rect", f"{fault.style} band", "", tooltip=fault.text, **size)
+                )
+        if len(self._changes) <= BANDS_MAX:
+            for at_s, text in self._changes:
+                shapes.append(
+                    element("path", "change", tooltip=text, d=f"M{self._axis.x(at_s)} 0V{HEIGHT}")
+                )
         for value, text in ticks.items():
             shapes.append(element("path", "lane", d=f"M{LEFT} {y(value)}H{RIGHT}"))
             shapes.append(label(text, (y(value) - 9) / LANE))

@@ -104,8 +104,9 @@ def _columns(rows: Sequence[MessageRow | Mark], names: Sequence[str]) -> list[st
     """Return the participants, with n2 before n10."""
     counts = Counter(names)
     for row in rows:
-        for record in row.records if isinstance(row, MessageRow) else ():
-            counts.update(filter(None, (record.sender, record.receiver)))
+        if isinstance(row, MessageRow):
+            for record in row.records:
+                counts.update(filter(None, (record.sender, record.receiver)))
     is_crowded = len(counts) > COLUMNS_MAX
     kept = [name for name, _ in counts.most_common(COLUMNS_MAX - is_crowded)]
     kept.sort(key=lambda name: re.sub(r"\d+", lambda number: number[0].zfill(20), name))

@@ -188,12 +188,13 @@ def check_watched(scenario: Scenario) -> None:
         return
     nodes = scenario.cluster.nodes
     for number, step in enumerate(scenario.step, 1):
-        for term in step.when.selector.split(",") if step.when else ():
-            if re.fullmatch(r"n\d{1,9}", term) and int(term[1:]) > nodes:
-                raise UsageError(
-                    f"step {number}: when: there is no node {term} in a cluster of {nodes};"
-                    " name another one, or raise cluster.nodes"
-                )
+        if step.when:
+            for term in step.when.selector.split(","):
+                if re.fullmatch(r"n\d{1,9}", term) and int(term[1:]) > nodes:
+                    raise UsageError(
+                        f"step {number}: when: there is no node {term} in a cluster of {nodes};"
+                        " name another one, or raise cluster.nodes"
+                    )
 
 
 def warnings(scenario: Scenario) -> list[str]:

@@ -92,11 +92,14 @@ def _writes_read(history: History) -> Finding:
         writers |= {(key, value): op for f, key, value in _steps(op.argument) if f != "r"}
     reads = remote = 0
     for op in history.operations:
-        for f, key, value in _steps(op.result) if op.status is Status.OK else ():
-            values = (value if isinstance(value, tuple) else (value,)) if f == "r" else ()
-            others = [writers[key, one] for one in values if writers.get((key, one), op) is not op]
-            reads += bool(others)
-            remote += any(_node_of(other) != _node_of(op) for other in others)
+        if op.status is Status.OK:
+            for f, key, value in _steps(op.result):
+                values = (value if isinstance(value, tuple) else (value,)) if f == "r" else ()
+                others = [
+                    writers[key, one] for one in values if writers.get((key, one), op) is not op
+                ]
+                reads += bool(others)
+                remote += any(_node_of(other) != _node_of(op) for other in others)
     if not reads:
         reason = (
             "no transaction read a write of another, so the nodes may store nothing;"

@@ -465,8 +465,9 @@ class _Inference:
     def _connect(self, graph: Graph, writers: Sequence[int], unread: Sequence[int]) -> None:
         for before, after in pairwise(writers):
             self._add(graph, before, after, Kind.WW)
-        for after in unread if writers else ():
-            self._add(graph, writers[-1], after, Kind.WW)
+        if writers:
+            for after in unread:
+                self._add(graph, writers[-1], after, Kind.WW)
 
     @staticmethod
     def _add(graph: Graph, from_: int, to: int, kind: Kind) -> None:

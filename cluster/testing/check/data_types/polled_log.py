@@ -116,10 +116,11 @@ class _Logs:
                 yield Anomaly("nonmonotonic-send", text, [op, before])
             latest[op.process, op.key] = op
         for op in self._answered:
-            for key, run in _runs(op) if op.f == "poll" else ():
-                for offset, message in run:
-                    self.polled.add((key, offset))
-                    yield from self._place(op, key, offset, message)
+            if op.f == "poll":
+                for key, run in _runs(op):
+                    for offset, message in run:
+                        self.polled.add((key, offset))
+                        yield from self._place(op, key, offset, message)
         self._sorted = {key: sorted(log) for key, log in self._at.items()}
 
     def _place(
@@ -143,22 +144,21 @@ class _Logs:
     def check_polls(self) -> Iterator[Anomaly]:
         """Check that each poll returned all records from its offset up to the last that it returned."""
         for op in self._answered:
-            for key, run in _runs(op) if op.f == "poll" else ():
-                got = [offset for offset, _ in run]
-                start = _offsets(op, op.argument).get(key, got[0])
-                if got[0] < start or any(a >= b for a, b in pairwise(got)):
-                    text = f"a poll of {key!r} from offset {start} returned the offsets {got!s:.80}"
-                    yield Anomaly("nonmonotonic-poll", text, [op])
-                    continue
-                known = self._sorted[key]
-                due = known[bisect_left(known, start) : bisect_right(known, got[-1])]
-                if len(due) > len(got):
-                    missed = min(set(due).difference(got))
-                    name = "poll-skip" if (key, missed) in self.polled else "lost-write"
-                    text = (
-                        f"a poll of {key!r} from offset {start} to {got[-1]} lacks offset {missed}"
-                    )
-                    yield Anomaly(name, text, [op, self._at[key][missed][1]])
+            if op.f == "poll":
+                for key, run in _runs(op):
+                    got = [offset for offset, _ in run]
+                    start = _offsets(op, op.argument).get(key, got[0])
+                    if got[0] < start or any(a >= b for a, b in pairwise(got)):
+                        text = f"a poll of {key!r} from offset {start} returned the offsets {got!s:.80}"
+                        yield Anomaly("nonmonotonic-poll", text, [op])
+                        continue
+                    known = self._sorted[key]
+                    due = known[bisect_left(known, start) : bisect_right(known, got[-1])]
+                    if len(due) > len(got):
+                        missed = min(set(due).difference(got))
+                        name = "poll-skip" if (key, missed) in self.polled else "lost-write"
+                        text = f"a poll of {key!r} from offset {start} to {got[-1]} lacks offset {missed}"
+                        yield Anomaly(name, text, [op, self._at[key][missed][1]])
 
     def check_commits(self) -> Iterator[Anomaly]:
         """Check that a consumer which resumes at a listed offset skips only committed records."""

@@ -70,10 +70,11 @@ def _check(history: History, *, may_repeat: bool) -> Finding:
         emptied = [op for op in emptied if op.argument == FINAL and op.status is Status.OK]
     emptied.sort(key=lambda op: op.ret)
     doubt = _doubt(takers, emptied[0].ret if emptied else None, missing.total())
-    for value in missing if doubt is None else ():
-        enqueue = next(op for op in reversed(ins[value]) if op.status is Status.OK)
-        text = f"lost: {value!r}, acknowledged and never seen again"
-        wrong.append(Anomaly("lost", text, [enqueue, emptied[0]]))
+    if doubt is None:
+        for value in missing:
+            enqueue = next(op for op in reversed(ins[value]) if op.status is Status.OK)
+            text = f"lost: {value!r}, acknowledged and never seen again"
+            wrong.append(Anomaly("lost", text, [enqueue, emptied[0]]))
     verdict = Verdict.PASS
     reason = f"{out.total()} of {acked.total()} acknowledged values were dequeued"
     facts = {"enqueued": acked.total(), "dequeued": out.total(), "left": missing.total()}

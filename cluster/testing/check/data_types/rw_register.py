@@ -203,10 +203,11 @@ class _Registers:
                         overwriters.setdefault((key, value), []).append(t.number)
                     elif key in t.writes and not is_overwritten:
                         graph.add(t.number, source, Kind.WW)
-        for t in self.known if self._consistency in _SERIAL else ():
-            for key, value, _ in t.reads:
-                for overwriter in overwriters.get((key, value), ()):
-                    graph.add(t.number, overwriter, Kind.RW)
+        if self._consistency in _SERIAL:
+            for t in self.known:
+                for key, value, _ in t.reads:
+                    for overwriter in overwriters.get((key, value), ()):
+                        graph.add(t.number, overwriter, Kind.RW)
         if self._consistency is Consistency.STRICT:
             graph.add_time(
                 [(t.op.call, None if t.op.ret == NEVER else t.op.ret) for t in self.known]

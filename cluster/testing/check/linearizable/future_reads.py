@@ -106,10 +106,11 @@ class FutureReads:
         """Return when the next remaining writer is invoked; a rank after NEVER if there is none."""
         call = NEVER + 1
         writers = self._writers.get(value, ())
-        for number in writers[bisect_left(writers, base) :] if writers else ():
-            if not mask >> (number - base) & 1:
-                call = self._calls[number]
-                break
+        if writers:
+            for number in writers[bisect_left(writers, base) :]:
+                if not mask >> (number - base) & 1:
+                    call = self._calls[number]
+                    break
         for place in self._open_writers.get(value, ()):
             if not crashed >> place & 1:
                 return min(call, self._open_calls[place])

@@ -34,8 +34,9 @@ def count_lost(cluster: LocalCluster, since_unix_ms: int) -> Finding | None:
     names: dict[int, str] = {}
     missing: dict[Counts, int | None] = {x: None for x in read() if x.acknowledged > x.stored}
     with contextlib.suppress(ClientError), Admin(cluster.endpoints(), _WAIT_S) as admin:
-        for log in admin.logs() if missing else ():
-            names |= {x.id: f"{log.name}/{number}" for number, x in enumerate(log.partitions)}
+        if missing:
+            for log in admin.logs():
+                names |= {x.id: f"{log.name}/{number}" for number, x in enumerate(log.partitions)}
         router, deadline = admin.session.router, admin.deadline()
         while monotonic_ns() < deadline and any(
             count is None and x.partition in names for x, count in missing.items()

@@ -104,14 +104,13 @@ def _hash(ask: Member, status: Mapping[str, Any], revision: int, in_vain: set[st
     Such a hash differs between correct members. Its answer has no `compact_revision`. It is slow, so that version
     is added to `in_vain`, and not asked again.
     """
-    for path in (
-        () if status.get("version") in in_vain else ("maintenance/hashkv", "maintenance/hash")
-    ):
-        with contextlib.suppress(ClientError, KeyError):
-            answer = ask(path, {"revision": revision})
-            if "compact_revision" not in answer:
-                in_vain.add(status["version"])
-            return _Hash((status["version"], answer["compact_revision"]), answer["hash"])
+    if status.get("version") not in in_vain:
+        for path in ("maintenance/hashkv", "maintenance/hash"):
+            with contextlib.suppress(ClientError, KeyError):
+                answer = ask(path, {"revision": revision})
+                if "compact_revision" not in answer:
+                    in_vain.add(status["version"])
+                return _Hash((status["version"], answer["compact_revision"]), answer["hash"])
     return None
 
 

@@ -295,11 +295,12 @@ def _recipe_and_place(which: str) -> tuple[Path, Path | None]:
     path = Path(os.path.expanduser(which))
     if path.suffix.lower() == ".toml":
         return path, None
-    for program in (path, path / "etcd", path / "bin" / "etcd") if which else ():
-        if "etcd" in program.name and os.path.isfile(program):
-            if not os.access(program, os.X_OK):
-                raise UsageError(f"--server {program}: is not executable")
-            return RECIPES / "etcd.toml", program.absolute()
+    if which:
+        for program in (path, path / "etcd", path / "bin" / "etcd"):
+            if "etcd" in program.name and os.path.isfile(program):
+                if not os.access(program, os.X_OK):
+                    raise UsageError(f"--server {program}: is not executable")
+                return RECIPES / "etcd.toml", program.absolute()
     if which and os.path.isdir(path):
         return RECIPES / "kafka.toml", path.absolute()
     problem = "is not named like etcd" if os.path.exists(which) else "there is no such file"

@@ -35,16 +35,17 @@ class Proxies(Injector):
     def step(self) -> None:
         """Add an event for each new bypass."""
         for snapshot in self._operations.observer.snapshots():
-            for text in snapshot.server.bypasses if snapshot.server else ():
-                if text not in self.bypasses and len(self.bypasses) < _BYPASSES_MAX:
-                    self.bypasses.append(text)
-                    self._operations.events.add(
-                        "bypass",
-                        text,
-                        cause="system",
-                        node=snapshot.node,
-                        effect="network faults prove nothing",
-                    )
+            if snapshot.server:
+                for text in snapshot.server.bypasses:
+                    if text not in self.bypasses and len(self.bypasses) < _BYPASSES_MAX:
+                        self.bypasses.append(text)
+                        self._operations.events.add(
+                            "bypass",
+                            text,
+                            cause="system",
+                            node=snapshot.node,
+                            effect="network faults prove nothing",
+                        )
 
     @override
     def counts(self, verb: Action) -> str:

@@ -60,9 +60,10 @@ def sized(
     for text in (scenario.nemesis.on, scenario.nemesis.peer):
         check_parts(text, parts)
     for step in scenario.step:
-        for term in step.expect.terms if isinstance(step.expect, Conditions) else ():
-            if term.part:
-                part_named(parts, term.part)
+        if isinstance(step.expect, Conditions):
+            for term in step.expect.terms:
+                if term.part:
+                    part_named(parts, term.part)
     asked, size = scenario.cluster.nodes, sum(len(part.nodes) for part in parts if part.name)
     if not size or size == asked:
         return scenario

@@ -60,16 +60,17 @@ class SettingsWatch:
         """Check which records compaction has removed from one node's copies."""
         partition, state = known.partition.id, known.state
         kept = set(self._offsets(partition, self._uncompacted_from))
-        for epoch in state.epochs if kept else ():
-            end = epoch.limit(state.checkpoint.offset)
-            for head in storage.newest_first(partition, epoch.number, end):
-                batch = storage.batch(partition, head.epoch, head.offset)
-                assert batch is not None
-                for offset, record in enumerate(unpack_records(batch.payload), head.offset):
-                    if record is None and offset in kept:
-                        raise StaleSettingError(
-                            f"an old compaction has removed offset {offset} of partition {partition}"
-                        )
+        if kept:
+            for epoch in state.epochs:
+                end = epoch.limit(state.checkpoint.offset)
+                for head in storage.newest_first(partition, epoch.number, end):
+                    batch = storage.batch(partition, head.epoch, head.offset)
+                    assert batch is not None
+                    for offset, record in enumerate(unpack_records(batch.payload), head.offset):
+                        if record is None and offset in kept:
+                            raise StaleSettingError(
+                                f"an old compaction has removed offset {offset} of partition {partition}"
+                            )
 
     def check_epochs(self, group: int, epochs: Iterable[Epoch], members: Set[int]) -> None:
         """Check that each node set was allowed in the epoch's term. Any node may replace a former member."""
@@ -82,6 +83,7 @@ class SettingsWatch:
                 raise StaleSettingError(f"an old node set was used for {epoch}")
 
     def _offsets(self, partition: int, first: int | None) -> Iterator[int]:
-        for write in () if first is None else self._history.writes[first:]:
-            if isinstance(write.outcome, Position) and write.outcome.partition == partition:
-                yield write.outcome.offset
+        if first is not None:
+            for write in self._history.writes[first:]:
+                if isinstance(write.outcome, Position) and write.outcome.partition == partition:
+                    yield write.outcome.offset

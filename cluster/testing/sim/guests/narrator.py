@@ -172,13 +172,14 @@ class Narrator:
         if step and step.sent and step.sent[-1].dest == WAL:
             request = str(step.sent[-1])
             text += f".\n{self._names(step.node)} dies just after its {request} to wal"
-        for node in note.nodes if fault.kind is FaultKind.POWER else ():
-            unsynced = self._nodes[node].unsynced
-            early = [x for step in unsynced for x in step.sent if x.dest not in (WAL, RAFTDECK)]
-            # A leader may send entries while it syncs them (thesis §10.2.1), and a pre-vote promises nothing.
-            early = [x for x in early if not (x.is_of_leader or x.purpose is Purpose.PRE_VOTE)]
-            for sent in early[-1:]:
-                text += f".\n{self._names(node)} has sent {sent} to {sent.dest} before its sync"
+        if fault.kind is FaultKind.POWER:
+            for node in note.nodes:
+                unsynced = self._nodes[node].unsynced
+                early = [x for step in unsynced for x in step.sent if x.dest not in (WAL, RAFTDECK)]
+                # A leader may send entries while it syncs them (thesis §10.2.1), and a pre-vote promises nothing.
+                early = [x for x in early if not (x.is_of_leader or x.purpose is Purpose.PRE_VOTE)]
+                for sent in early[-1:]:
+                    text += f".\n{self._names(node)} has sent {sent} to {sent.dest} before its sync"
         is_quoted = fault.kind in (FaultKind.LATE, FaultKind.DUPLICATE)  # where it matters
         weight = Weight.DETAIL if is_quoted else Weight.NOTABLE
         self.sentences.append(Sentence(note.at_ns, weight, "fault", [], text))

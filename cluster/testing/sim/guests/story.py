@@ -75,14 +75,15 @@ def _sentences(
 ) -> list[Sentence]:
     """Return the narrator's sentences, the broken rules, and without statuses what the messages show."""
     sentences = Narrator(plan, run).sentences
-    for node, topic, text, message in inquiry.audit.found.deeds if _is_inferred(inquiry) else ():
-        weight, step = Weight.NOTABLE if topic == "win" else Weight.ROUTINE, message.step
-        sentence = Sentence(message.at_ns, weight, topic, [node], text, step, [], message.term)
-        sentence.candidate, sentence.has_pronoun = (
-            message.dest if topic == "vote" else "",
-            topic == "append",
-        )
-        sentences.append(sentence)
+    if _is_inferred(inquiry):
+        for node, topic, text, message in inquiry.audit.found.deeds:
+            weight, step = Weight.NOTABLE if topic == "win" else Weight.ROUTINE, message.step
+            sentence = Sentence(message.at_ns, weight, topic, [node], text, step, [], message.term)
+            sentence.candidate, sentence.has_pronoun = (
+                message.dest if topic == "vote" else "",
+                topic == "append",
+            )
+            sentences.append(sentence)
     sentences += (
         Sentence(x.at_ns, Weight.ODD, "rule", [x.node], str(x), x.message.step, has_pronoun=True)
         for x in (causes.offences if causes else ())
@@ -146,9 +147,10 @@ def _focused(sentences: list[Sentence]) -> list[Sentence]:
 
 
 def _delays(sentence: Sentence, names: NodeNames) -> Iterator[tuple[int, str]]:
-    for sent in sentence.quoted if sentence.weight is Weight.ODD else ():
-        if sent.sender and sent.arrivals and sent.arrivals[0] - sent.at_ns > LATE_NS:
-            yield sent.at_ns, f"{names(sent.sender)}'s {sent.kind} to {sent.dest} is delayed."
+    if sentence.weight is Weight.ODD:
+        for sent in sentence.quoted:
+            if sent.sender and sent.arrivals and sent.arrivals[0] - sent.at_ns > LATE_NS:
+                yield sent.at_ns, f"{names(sent.sender)}'s {sent.kind} to {sent.dest} is delayed."
 
 
 def whole_story(plan: GuestPlan, run: GuestOutcome, logs: Collection[str] = ()) -> list[str]:

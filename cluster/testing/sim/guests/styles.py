@@ -227,24 +227,25 @@ def _at_moments(
     """Yield faults for a few of the `MOMENTS`. Most are crashes that interrupt a node's work on its log."""
     wanted = (*DEATHS * 2, FaultKind.CRASH, FaultKind.CUT, FaultKind.PAUSE, FaultKind.LATE)
     able = [kind for kind in wanted if kind in kinds]
-    for moment in MOMENTS if able else ():
-        stream, at_ns = Stream(seed, "moments", moment), 0
-        if not stream.chance(300 if moment.startswith(("rare", "repair")) else 100):
-            continue
-        only_kills = FaultKind.CRASH in able and stream.chance(400)
-        while (at_ns := at_ns + stream.between(700, 2000) * MS * stretch) < until_ns:
-            kind = FaultKind.CRASH if only_kills else stream.pick(able)
-            longest_ms = stream.pick((10, 10, 700) if kind in DEATHS else (100, 1000)) * stretch
-            duration_ns = stream.between(longest_ms * MS // 2, longest_ms * MS)
-            amount = 1000 if kind is FaultKind.LATE else 0
-            fault = GuestFault(0, at_ns, kind, "one", duration_ns, amount, moment)
-            # A kill keeps exactly the operations so far. A power cut is most telling during or after a sync.
-            if kind in DEATHS and stream.chance(800 if kind is FaultKind.CRASH else 300):
-                yield replace(
-                    fault, operations=stream.pick((1, 1, 1, 2, 2, 3, stream.between(4, 9)))
-                )
-            else:
-                yield replace(fault, delay_ns=stream.below(stream.pick((1, 5, 20, 150)) * MS))
+    if able:
+        for moment in MOMENTS:
+            stream, at_ns = Stream(seed, "moments", moment), 0
+            if not stream.chance(300 if moment.startswith(("rare", "repair")) else 100):
+                continue
+            only_kills = FaultKind.CRASH in able and stream.chance(400)
+            while (at_ns := at_ns + stream.between(700, 2000) * MS * stretch) < until_ns:
+                kind = FaultKind.CRASH if only_kills else stream.pick(able)
+                longest_ms = stream.pick((10, 10, 700) if kind in DEATHS else (100, 1000)) * stretch
+                duration_ns = stream.between(longest_ms * MS // 2, longest_ms * MS)
+                amount = 1000 if kind is FaultKind.LATE else 0
+                fault = GuestFault(0, at_ns, kind, "one", duration_ns, amount, moment)
+                # A kill keeps exactly the operations so far. A power cut is most telling during or after a sync.
+                if kind in DEATHS and stream.chance(800 if kind is FaultKind.CRASH else 300):
+                    yield replace(
+                        fault, operations=stream.pick((1, 1, 1, 2, 2, 3, stream.between(4, 9)))
+                    )
+                else:
+                    yield replace(fault, delay_ns=stream.below(stream.pick((1, 5, 20, 150)) * MS))
 
 
 def _selective_noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> Iterator[GuestFault]:

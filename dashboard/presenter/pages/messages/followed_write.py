@@ -46,20 +46,21 @@ def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageReco
     found: dict[object, MessageRecord] = {}
     blind: set[str] = set()
     """The nodes with a gap; "" stands for all."""
-    for record in records if write.index else ():
-        if record.at_us < write.began_us or record.group not in (None, write.group):
-            continue
-        kind, fields = record.kind, record.fields
-        is_sure = not record.family or blind.isdisjoint(("", record.sender))
-        if kind == GAP and (record.sender or fields.get("family") == APPENDS):
-            blind.add(record.sender)
-        elif kind == "Append" and 0 < write.index - fields["prev_index"] <= fields["entries"]:
-            found[record.sequence] = record
-        elif kind in _STEPS and fields.get("ok", True):
-            beyond = fields.get("index", 0) - write.index
-            # A sync says which entries it stores, so a gap before it does not matter.
-            if beyond >= 0 and (beyond < fields["entries"] if kind == "sync" else is_sure):
-                found.setdefault((kind, record.sender), record)
+    if write.index:
+        for record in records:
+            if record.at_us < write.began_us or record.group not in (None, write.group):
+                continue
+            kind, fields = record.kind, record.fields
+            is_sure = not record.family or blind.isdisjoint(("", record.sender))
+            if kind == GAP and (record.sender or fields.get("family") == APPENDS):
+                blind.add(record.sender)
+            elif kind == "Append" and 0 < write.index - fields["prev_index"] <= fields["entries"]:
+                found[record.sequence] = record
+            elif kind in _STEPS and fields.get("ok", True):
+                beyond = fields.get("index", 0) - write.index
+                # A sync says which entries it stores, so a gap before it does not matter.
+                if beyond >= 0 and (beyond < fields["entries"] if kind == "sync" else is_sure):
+                    found.setdefault((kind, record.sender), record)
     return [replace(record, family="") for record in found.values()]
 
 

@@ -27,13 +27,14 @@ def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
     past = picture.history.between(picture.now_ms - HISTOGRAM_MS - STEP_MS // 2, picture.now_ms)
     first = next((sample for sample in past if sample.syncs), None)
     recent = dict(totals)
-    for old in first.syncs if first else ():
-        if (new := totals.get(old.node)) and new.starts == old.starts:
-            entries, latency_us = (
-                _grown(old.entries, new.entries),
-                _grown(old.latency_us, new.latency_us),
-            )
-            recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
+    if first:
+        for old in first.syncs:
+            if (new := totals.get(old.node)) and new.starts == old.starts:
+                entries, latency_us = (
+                    _grown(old.entries, new.entries),
+                    _grown(old.latency_us, new.latency_us),
+                )
+                recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
     if first is None or not any(any(one.entries) or any(one.latency_us) for one in recent.values()):
         return totals, "since start"
     return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"

@@ -143,10 +143,11 @@ class Locks(ClientWorkload):
         if (own := self._held_by(client)) is not None and own.owner in self._in_session:
             own.holder = None
             yield from self._release(client, own.name, own.owner)
-        for lock in [] if own else self._held():
-            for _ in range(FINAL_TRIES):
-                if (yield from self._challenge(client, lock)) is not None:
-                    break
+        if not own:
+            for lock in self._held():
+                for _ in range(FINAL_TRIES):
+                    if (yield from self._challenge(client, lock)) is not None:
+                        break
 
     @override
     def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:

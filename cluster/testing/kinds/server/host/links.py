@@ -40,9 +40,10 @@ class Links:
             changes += [rule.from_ns, rule.until_ns]
             if rule.every_ns and now < rule.until_ns:
                 changes.append(now + rule.every_ns - (now - rule.from_ns) % rule.every_ns)
-            for link in rule.links if rule.is_on(now) else ():
-                if self._node in link:
-                    self._rules.setdefault(link, []).append(rule)
+            if rule.is_on(now):
+                for link in rule.links:
+                    if self._node in link:
+                        self._rules.setdefault(link, []).append(rule)
         self.shapers = {
             link: self.shapers[link] if own == before.get(link) else self._shaper(link, own)
             for link, own in self._rules.items()
