@@ -363,7 +363,9 @@ def _update(names: Set[str]) -> None:
     postponed = interrupted.intersection(pins) - names - skipped
     with _pending(missing | (set() if is_current else {"raftdeck"}), postponed):
         if missing:
-            say("installing %d locked package%s" % (len(missing), "s" * (len(missing) > 1)))
+            say(
+                "installing %d locked package%s" % (len(missing), ("s" if len(missing) > 1 else ""))
+            )
         if missing & COMPILED and sys.version_info >= (3, 15):
             say(
                 "compiling %s for this Python, which takes a minute or two"

@@ -176,7 +176,7 @@ def knobs() -> str:
             x.help,
             x.values,
             _default(x),
-            "rolling" * x.needs_restart,
+            ("rolling" if x.needs_restart else ""),
             "yes" if x.is_simulated else "no",
         )
         for x in KNOBS.values()

@@ -57,7 +57,7 @@ def sweep_svg(sweep: Sweep) -> str:
     check_type("sweep", sweep, Sweep, "a Sweep")
     knob, machine = KNOBS[sweep.knob], sweep.machine
     labels = {at: knob.show(value) for at, value in enumerate(sweep.values)}
-    legend = f"by {knob.label}: median and range of {sweep.rounds} run{'s' * (sweep.rounds > 1)}"
+    legend = f"by {knob.label}: median and range of {sweep.rounds} run{('s' if sweep.rounds > 1 else '')}"
     if len(sweep.turns) < sweep.turns_planned:
         legend = f"by {knob.label}: only {len(sweep.turns)} of {sweep.turns_planned} runs"
     notes: dict[str, dict[int, float]] = (

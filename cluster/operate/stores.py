@@ -110,7 +110,7 @@ def _read_snapshots(files: RaftFiles) -> str:
     groups |= {group for group, log in files.log.groups.items() if log.released_index}
     for group in sorted(groups):
         files.end(group)
-    return f"{len(groups)} group{'s' * (len(groups) > 1)}" if groups else ""
+    return f"{len(groups)} group{('s' if len(groups) > 1 else '')}" if groups else ""
 
 
 def _read_records(files: RaftFiles) -> str:

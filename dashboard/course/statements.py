@@ -40,7 +40,9 @@ def _commit(_: ClusterFrame, part: NodeFrame | None) -> str:
     state = part.group()
     if state is None:
         return f"n{part.node} has no status"
-    return f"n{part.node} has {'not ' * (state.commit < state.last)}committed its last entry"
+    return (
+        f"n{part.node} has {('not ' if state.commit < state.last else '')}committed its last entry"
+    )
 
 
 def _vote(frame: ClusterFrame, part: NodeFrame | None) -> str:

@@ -333,7 +333,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     deck.watches_disks = _names_disk(getattr(test, "__code__", None))
     path = os.path.relpath(request.path, request.config.invocation_params.dir)
     words = ["pytest", f"{path}::{request.node.nodeid.partition('::')[2]}"]
-    words += ["--raftdeck-seed", str(seed), *["--raftdeck-real"] * deck.real]
+    words += ["--raftdeck-seed", str(seed), *(["--raftdeck-real"] if deck.real else [])]
     serve_pytest(deck, request.config.invocation_params.dir, shlex.join(words), exploration)
     yield deck
     del _DECKS[request.node]

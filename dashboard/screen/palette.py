@@ -100,7 +100,7 @@ def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[K
         replace(
             key,
             keys="",
-            command=key.command + " message" * (key.command in _ALSO_VERBS),
+            command=key.command + (" message" if key.command in _ALSO_VERBS else ""),
             help=f"{page.title}: {key.help}",
             run=partial(_run_on, deck, page, key),
         )

@@ -155,7 +155,7 @@ class Tuning:
         risks = [f"{why.capitalize()}." for knob, value in new if (why := knob.warning(value))]
         if knobs.engine == "ledger" != changes.get("engine", "ledger"):
             risks.append(_LEDGER_ENDS)
-        risks += [_RESTART] * any(knob.needs_restart for knob, _ in new)
+        risks += [_RESTART] if any(knob.needs_restart for knob, _ in new) else []
         send = partial(self._send, {knob.name: value for knob, value in new})
         if risks:
             words = ", ".join(f"{knob.label} to {knob.show(value)}" for knob, value in new)

@@ -52,7 +52,7 @@ def describe_refusals(refusals: Iterable[Refusal]) -> list[str]:
     for user, port in refusals:
         ports.setdefault(user, []).append(str(port))
     return [
-        f"refused {f'user {user}' if user else 'an unknown user'} at port{'s' * (len(found) > 1)}"
+        f"refused {f'user {user}' if user else 'an unknown user'} at port{('s' if len(found) > 1 else '')}"
         f" {', '.join(found)}; to allow this, the owner stops the cluster, and starts it with --open-to {user or 'all'}"
         for user, found in ports.items()
     ]

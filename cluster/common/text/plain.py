@@ -131,7 +131,7 @@ class Tally:
     def describe(self, quality: str) -> str:
         """Return a phrase such as "2 lines without text (lines 4, 9)"."""
         lines = "line" if self.count == 1 else "lines"
-        numbers = ", ".join(map(str, self._first)) + ", ..." * (self.count > _NAMED_MAX)
+        numbers = ", ".join(map(str, self._first)) + (", ..." if self.count > _NAMED_MAX else "")
         return f"{self.count:,} {lines} {quality} ({lines} {numbers})"
 
 

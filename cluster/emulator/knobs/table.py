@@ -97,7 +97,9 @@ class Knob:
             return "as for `up --wal`"
         if self.kind == "TEXT":
             return " | ".join(str(x) or NONE for x in self.steps) + ", or your own"
-        return " to ".join(map(self.show, self.limits)) + ", or unlimited" * self.may_be_unlimited
+        return " to ".join(map(self.show, self.limits)) + (
+            ", or unlimited" if self.may_be_unlimited else ""
+        )
 
     def of(self, knobs: Knobs) -> Value:
         """Return this knob's value."""

@@ -79,7 +79,7 @@ def summary(frame: ClusterFrame) -> str:
     text += f", brokers {frame.names.join(found.brokers, ' ') or 'none'}"
     text += f", {good} of {counted(len(found.partitions), 'partition')} in sync"
     rest = found.total - len(found.partitions)
-    return text + f", {rest:,} more are not read" * bool(rest)
+    return text + (f", {rest:,} more are not read" if rest else "")
 
 
 def is_replicated(frame: ClusterFrame) -> bool:

@@ -93,7 +93,9 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     @property
     def fate_text(self) -> str:
         """The fate in words; empty if the message simply arrived."""
-        words = ["duplicate"] * self.duplicate + ["delayed"] * (self.delayed and not self.failed)
+        words = (["duplicate"] if self.duplicate else []) + (
+            ["delayed"] if self.delayed and not self.failed else []
+        )
         if self.fate not in ("", "delivered"):
             words.append(self.fate)
         return ": ".join(filter(None, (", ".join(words), self.fault)))
@@ -102,7 +104,7 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     def text(self) -> str:
         """One line: "n3 → n1 VoteReply term 3, refused: I voted for n2"."""
         if not self.receiver:
-            return f"{'gap: ' * (self.kind == GAP)}{f'{self.sender} {self.words}'.strip()}"
+            return f"{('gap: ' if self.kind == GAP else '')}{f'{self.sender} {self.words}'.strip()}"
         fate = f" [{self.fate_text}]" if self.fate_text else ""
         return f"{self.sender} → {self.receiver} {self.kind} {self.words}".rstrip() + fate
 

@@ -154,7 +154,9 @@ def knob_lines(
         state += ", finishing earlier writes" if load.is_finishing else ""
         state += f" ({load.problem})" if load.problem else ""
         lost = f"{load.lost:,} of {counted(load.acked, 'acknowledged write')} lost"
-        lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")
+        lines.append(
+            f"load: {state}; {lost}{(' so far, still checking' if load.is_auditing else '')}"
+        )
         lines += map(_region_line, load.regions)
     return lines
 

@@ -152,7 +152,7 @@ class OwnLoad:
             text = f"keys of the load were removed or lost, with {counted(audit.vanished, 'write')}"
             events.add(AUDITED, text, cause="system")
         elif is_current and self._owes_verdict:
-            text = f"no {'further ' * bool(self._lost)}acknowledged write of the load was lost"
+            text = f"no {('further ' if self._lost else '')}acknowledged write of the load was lost"
             events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} checked")
         if lost or is_current:
             self._owes_verdict = False

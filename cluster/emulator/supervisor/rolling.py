@@ -199,8 +199,8 @@ def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
 
 def restart_reasons(old: ClusterSpec, new: ClusterSpec) -> list[str]:
     """Name the differences that a running node cannot take over."""
-    fixed = fixed_changes(old.wal, new.wal) + ["engine"] * (old.engine != new.engine)
-    return fixed + [KNOBS["power_loss"].label] * (old.power_loss != new.power_loss)
+    fixed = fixed_changes(old.wal, new.wal) + (["engine"] if old.engine != new.engine else [])
+    return fixed + ([KNOBS["power_loss"].label] if old.power_loss != new.power_loss else [])
 
 
 def check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]) -> None:

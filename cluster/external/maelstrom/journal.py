@@ -206,7 +206,7 @@ def _quoted(value: object, depth: int) -> str:
     if isinstance(value, dict):
         return "{" + ", ".join(f"{x}: {_quoted(y, depth - 1)}" for x, y in value.items()) + "}"
     if isinstance(value, list) and depth >= 0 and len(str(value)) > _LIST_MAX:
-        return f"[{len(value)} item{'s' * (len(value) > 1)}]"
+        return f"[{len(value)} item{('s' if len(value) > 1 else '')}]"
     if isinstance(value, list):
         return "[" + ",".join(_quoted(each, -1) for each in value) + "]"
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()

@@ -142,7 +142,9 @@ def _explain(line: bytes, error: Exception) -> MistakeError:
 
 def quoted(line: bytes) -> str:
     """Return the beginning of a line for an error message, without control characters."""
-    return repr(line[:_QUOTED_MAX].decode(errors="replace")) + "…" * (len(line) > _QUOTED_MAX)
+    return repr(line[:_QUOTED_MAX].decode(errors="replace")) + (
+        "…" if len(line) > _QUOTED_MAX else ""
+    )
 
 
 class LineReader:

@@ -138,7 +138,7 @@ def own(log: LogSpec) -> dict[str, str]:
         deletes = log.retain_s or log.retain_bytes or not log.compact
         if log.compact or stored[0]:
             found["cleanup.policy"] = ",".join(
-                ["compact"] * log.compact + ["delete"] * bool(deletes)
+                (["compact"] if log.compact else []) + (["delete"] if deletes else [])
             )
         _, retain_s, retain_bytes = _retention(defaults(log) | found)
         if log.retain_s != retain_s:

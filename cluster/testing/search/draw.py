@@ -60,9 +60,11 @@ class Drawn(NamedTuple):
     def title(self) -> str:
         """Its number and its ingredients."""
         setup = self.setup
-        nodes = f"{setup.nodes} node{'s' * (setup.nodes > 1)}"
+        nodes = f"{setup.nodes} node{('s' if setup.nodes > 1 else '')}"
         words = [" + ".join(self.kinds), nodes, setup.workload, *setup.settings]
-        return f"run {self.number}: {', '.join(words + [EXPENSIVE] * setup.is_expensive)}"
+        return (
+            f"run {self.number}: {', '.join(words + ([EXPENSIVE] if setup.is_expensive else []))}"
+        )
 
 
 def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn | None:

@@ -68,7 +68,7 @@ def open_goals(space: Space, state: State) -> list[Goal]:
         )
         if (cuts_log or aim != SNAPSHOT) and Goal(kind, aim).name not in state.excluded
     ]
-    settings += [EXPENSIVE] * space.has_transactions
+    settings += [EXPENSIVE] if space.has_transactions else []
     kinds = [*dict.fromkeys(x.kind for x in aims)]
     goals = [*aims, *dict.fromkeys(Goal(aim=x.aim) for x in aims if x.group == PAIRS)]
     goals += _pairs(kinds, space.workloads, settings) if kinds else ()
@@ -78,7 +78,7 @@ def open_goals(space: Space, state: State) -> list[Goal]:
 def goals_of(setup: Setup, episodes: Sequence[Episode], kinds: Sequence[str] = ()) -> set[str]:
     """Return the names of what a run reaches with these episodes, and with further kinds that it was to have."""
     goals = [y for x in episodes for y in (Goal(x.kind, x.aim), Goal(aim=x.aim))]
-    settings = [*setup.settings, *[EXPENSIVE] * setup.is_expensive]
+    settings = [*setup.settings, *([EXPENSIVE] if setup.is_expensive else [])]
     goals += _pairs([*kinds, *(x.kind for x in episodes)], [setup.workload], settings)
     return {x.name for x in goals}
 

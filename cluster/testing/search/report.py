@@ -73,7 +73,7 @@ def _table(state: State) -> Iterator[str]:
         hits, awaited = sum(goals.values()), _awaited(state, goals)
         left_out = len(goals) - hits - len(awaited)
         names = [f"{left_out} left out"] if left_out else []
-        names += awaited[:_MISSING_SHOWN] + ["…"] * (len(awaited) > _MISSING_SHOWN)
+        names += awaited[:_MISSING_SHOWN] + (["…"] if len(awaited) > _MISSING_SHOWN else [])
         yield f"{group:<14}{f'{hits} of {len(goals)}':<12}{'; '.join(names)}".rstrip()
     if seconds := _seconds_to_cover(state):
         yield f"at this pace, full coverage would take at least {math.ceil(seconds / 60)} min more"

@@ -89,7 +89,7 @@ _VALUES: Final[Mapping[str, tuple[str, ...]]] = {
 
 def extra_arguments(command: click.Command, words: Sequence[str]) -> str:
     """Return the error for arguments that a command does not take, with a hint if there is one."""
-    text = f"Got unexpected extra argument{'s' * (len(words) > 1)} ({' '.join(words)})"
+    text = f"Got unexpected extra argument{('s' if len(words) > 1 else '')} ({' '.join(words)})"
     declared = {flag for each in command.params for flag in each.opts}
     flags = next((row for shape, row in _VALUES.items() if re.fullmatch(shape, words[0])), ())
     if found := [f"{flag} {words[0]}" for flag in flags if flag in declared]:

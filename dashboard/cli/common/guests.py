@@ -60,7 +60,9 @@ def read_nodes(ctx: click.Context, option: click.Parameter, texts: Sequence[str]
     given: Any = numbers[-1] if numbers else len(names)
     count: int = click.IntRange(1, GUESTS_MAX).convert(given, option, ctx)
     if names and not ctx.resilient_parsing:
-        note(f"the cluster has {count} node{'s' * (count > 1)}; raftdeck chooses the names")
+        note(
+            f"the cluster has {count} node{('s' if count > 1 else '')}; raftdeck chooses the names"
+        )
     return count
 
 

@@ -308,11 +308,11 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     if spec.parts:
         state = ", ".join(filter(None, (f"running {title_of(frame)}", leaders_line(frame))))
     elif spec.server:
-        state = f"running {title_of(frame)}" + f", {state}" * bool(leader)
+        state = f"running {title_of(frame)}" + (f", {state}" if leader else "")
     elif not spec.kind.runs_raft:
         state = f"the workload is {spec.workload}" if spec.workload else "no workload"
     click.echo(
-        f"cluster {spec.name}: {count} node{'s' * (nodes != 1)} up, {state}, ready in {ready_s:.2f} s"
+        f"cluster {spec.name}: {count} node{('s' if nodes != 1 else '')} up, {state}, ready in {ready_s:.2f} s"
     )
     for name, addresses in _endpoints(cluster).items():
         click.echo(f"{name}: {','.join(addresses.values())}")

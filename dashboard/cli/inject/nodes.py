@@ -130,7 +130,7 @@ def _note_terms(action: Action, given: Options) -> None:
         return
     when = f"in {int(lasts) / 1000:g} s; to see its effect: raftdeck faults"
     if times := given.get("times"):  # it is over as soon as it has a proof
-        note(f"it ends after {times} request{'s' * (times != 1)}, or {when} --all")
+        note(f"it ends after {times} request{('s' if times != 1 else '')}, or {when} --all")
     else:
         note(f"it ends by itself {when}")
 

@@ -133,5 +133,5 @@ def _lines(sweep: Sweep) -> list[str]:
             [*row, megabytes(allowed.get(x))] for row, x in zip(rows, sweep.values, strict=True)
         ]
     warning = host_warning(sweep) or caveat(differences, sweep.machine)[0]
-    notes = "on emulated hardware" * sweep.is_emulated, sweep.unsteady, warning
+    notes = ("on emulated hardware" if sweep.is_emulated else ""), sweep.unsteady, warning
     return [aligned(titles, rows), *timer_notes(sweep), *filter(None, notes)]

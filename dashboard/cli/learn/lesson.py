@@ -128,7 +128,7 @@ def lesson_command(
         return Exit.HELD
     if flags["printing"] or flags["present"]:
         if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
-            what = "one lesson" + " or track" * flags["present"]
+            what = "one lesson" + (" or track" if flags["present"] else "")
             raise CommandError(
                 Exit.USAGE, f"this needs the NAME of {what}, and cannot be used with --json"
             )
@@ -267,7 +267,7 @@ def _take(
                 f"To see the picture move, add --present: raftdeck lesson {lesson.name} --present"
             )
         elif lab.shape is not None:
-            writer = ", and one client writes to it all the time" * lab.shape.has_writer
+            writer = ", and one client writes to it all the time" if lab.shape.has_writer else ""
             learner.say(
                 f"A cluster of {lab.shape.nodes} nodes runs{writer}."
                 f" To watch it in another terminal:\n\n    raftdeck dash {lab.name}"

@@ -61,7 +61,7 @@ class _NoPageError(CommandError):
     """No page has a name."""
 
     def __init__(self, page: str, advice: str, *, was_searched: bool = False) -> None:
-        search = ", and a search finds nothing" * was_searched
+        search = ", and a search finds nothing" if was_searched else ""
         super().__init__(Exit.USAGE, f"the manual has no page {page!r}{search}; {advice}")
         self.advice = advice
 
@@ -91,7 +91,9 @@ def _search(words: Sequence[str]) -> str:
     if not hits:
         return ""
     lines = [lines_of(hit, width) for hit in hits[:_HITS_MAX]]
-    count = f"{len(lines)} of {len(hits)} pages with these words. " * (len(hits) > len(lines))
+    count = (
+        f"{len(lines)} of {len(hits)} pages with these words. " if len(hits) > len(lines) else ""
+    )
     return "\n".join([*lines, f"{count}To read one: raftdeck docs {hits[0].page}"])
 
 

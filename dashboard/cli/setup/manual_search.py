@@ -45,7 +45,9 @@ def search(words: Sequence[str], pages: Mapping[str, Path]) -> list[Hit]:
 
 def _pattern(word: str) -> re.Pattern[str]:
     """Short words must match as a whole, so that "go" does not find "goal"."""
-    return re.compile(rf"(?<!\w){re.escape(word)}{r's?(?!\w)' * (len(word) < 4)}", re.IGNORECASE)
+    return re.compile(
+        rf"(?<!\w){re.escape(word)}{(r's?(?!\w)' if len(word) < 4 else '')}", re.IGNORECASE
+    )
 
 
 def _sections(path: Path) -> Iterator[tuple[str, list[str]]]:

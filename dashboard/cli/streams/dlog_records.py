@@ -136,7 +136,7 @@ def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options
     seconds = round(time.monotonic() - began, 3)
     show(
         options,
-        f"{sent:,} record{'s' * (sent != 1)} written to {name} in {seconds:.2f} s",
+        f"{sent:,} record{('s' if sent != 1 else '')} written to {name} in {seconds:.2f} s",
         records=sent,
         seconds=seconds,
     )
@@ -162,7 +162,7 @@ def _produce_atomically(name: str, pieces: Iterator[list[Record]], options: Opti
             for records in pieces:
                 producer.send_many(name, records, options["partition"])
                 sent += len(records)
-    show(options, f"{sent:,} record{'s' * (sent != 1)} committed to {name}", records=sent)
+    show(options, f"{sent:,} record{('s' if sent != 1 else '')} committed to {name}", records=sent)
 
 
 def _created(admin: Admin, name: str) -> str:

@@ -581,7 +581,7 @@ def _numbers(text: str) -> list[int]:
 def _summary(campaign: Campaign, first: int) -> str:
     seeds = f"seeds {first} to {first + campaign.seeds - 1}"
     if campaign.interrupted:
-        seeds = f"interrupted after {campaign.seeds:,} seed{'s' * (campaign.seeds != 1)}"
+        seeds = f"interrupted after {campaign.seeds:,} seed{('s' if campaign.seeds != 1 else '')}"
     # Only a status shows the elections of a user's program, so a count of 0 means nothing.
     elections = f" {campaign.elections:,} elections," if campaign.elections else ""
     return (

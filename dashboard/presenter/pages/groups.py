@@ -38,7 +38,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if frame.groups > 1:
         title.append((f"  {shown[0]} to {shown[-1]} of {frame.groups:,}", "dim"))
     rows = [*table(columns, lines, inner, view.group - first), *below]
-    return box(title, rows, *size, "↑↓ select · enter shows it" * (frame.groups > 1))
+    return box(title, rows, *size, ("↑↓ select · enter shows it" if frame.groups > 1 else ""))
 
 
 def _below(frame: ClusterFrame, width: int) -> list[Row]:

@@ -99,7 +99,7 @@ def _notes(frame: ClusterFrame) -> list[str]:
     foreign = sum(snapshot.traffic.foreign for snapshot in fresh)
     if not has_roles(frame):
         return ["– no fault", f"dropped {scaled(dropped, 7)}"]
-    beyond = " beyond its distance" * bool(frame.hardware.regions)
+    beyond = " beyond its distance" if frame.hardware.regions else ""
     return [
         f"╳ silent >{_silent_ms(frame) / 1000:.3g} s",
         *([f"~ slow >{SLOW_MS:.0f} ms{beyond}"] if frame.kind.reports_latency else []),
@@ -148,7 +148,7 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
     rows: list[Row] = [((head, "dim"),)]
     is_roomy = size.height >= 2 * len(nodes) + 7
     for part in nodes_shown(frame, view, size.height - 3):
-        rows += [()] * is_roomy
+        rows += [()] if is_roomy else []
         rows.append(tuple(_matrix_row(frame, part, cell, other_end.get(part.node))))
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]

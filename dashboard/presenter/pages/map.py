@@ -140,8 +140,10 @@ def _value(one: ListedKey) -> Span:
     text = one.value.decode(errors="replace")
     text = text.removesuffix("\ufffd") if is_cut else text  # the cut may divide a character
     if "\0" in text or "\ufffd" in text:
-        return f"0x{one.value[:HEX_BYTES].hex()}" + "…" * (one.value_bytes > HEX_BYTES), "dim"
-    return printable(text) + "…" * is_cut, "text"
+        return f"0x{one.value[:HEX_BYTES].hex()}" + (
+            "…" if one.value_bytes > HEX_BYTES else ""
+        ), "dim"
+    return printable(text) + ("…" if is_cut else ""), "text"
 
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
@@ -170,7 +172,7 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
         title.append((", its writes since start", "dim"))
     if frame.groups > 1:
         title.append((", revision of group 0", "dim"))
-    note = f"{len(parts)} of {len(frame.nodes)} · " * (len(parts) < len(frame.nodes))
+    note = f"{len(parts)} of {len(frame.nodes)} · " if len(parts) < len(frame.nodes) else ""
     return box(title, table(columns, lines, size.width - 2, chosen), *size, f"{note}↑↓ select")
 
 

@@ -74,7 +74,9 @@ def node_page(
     rows += _columns(cells.seen_by_node(picture, frame, view)[part.node], node_files, inner)
     rows += _output("Last output", node_files.log, inner, "text")
     first = max(0, min(view.scroll, len(rows) - room))
-    more = f"{first + 1}-{min(len(rows), first + room)} of {len(rows)} · " * (len(rows) > room)
+    more = (
+        f"{first + 1}-{min(len(rows), first + room)} of {len(rows)} · " if len(rows) > room else ""
+    )
     return Scrolled(box(title, rows[first:], *size, f"{more}↑↓ node"), len(rows) - room)
 
 
@@ -159,7 +161,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     role = "candidate (pre-vote)" if state.role == "pre_candidate" else state.role
     has_pre_votes = frame.kind.runs_raft and not (part.reported and part.reported.pre_vote is False)
     known = [
-        ("role", role + " (quiescent)" * state.quiescent),
+        ("role", role + (" (quiescent)" if state.quiescent else "")),
         ("term", str(state.term)),
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
         ("leader", names(state.leader) if state.leader else UNKNOWN),
@@ -175,7 +177,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     if frame.kind.reports_log:
         runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
         known += [
-            ("log begins at", f"{state.start + 1:,}" + " (snapshot)" * bool(state.start)),
+            ("log begins at", f"{state.start + 1:,}" + (" (snapshot)" if state.start else "")),
             ("terms in log", ", ".join(f"{term} from {at:,}" for at, term in runs) or UNKNOWN),
         ]
     if part.snapshot is None or not part.fresh:

@@ -107,7 +107,7 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
         head, *lines = chart_lines(answer.columns, answer.rows, inner - 2)
         rows += [((f" {head}", "dim"),), *map(_with_bar, lines[first : first + room])]
         rows += [] if answer.rows else advice("No row matches; enter changes the query.", inner)
-        words = f"  {len(answer.rows):,} row{'s' * (len(answer.rows) != 1)} in {1e3 * answer.seconds:,.0f} ms"
+        words = f"  {len(answer.rows):,} row{('s' if len(answer.rows) != 1 else '')} in {1e3 * answer.seconds:,.0f} ms"
     title = [("SQL", "title"), (words, "dim")]
     return Scrolled(box(title, rows, *size, "enter: change the query"), hidden)
 

@@ -212,7 +212,9 @@ def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
     rows = []
     for line, words in ((0, "applied"), (2, f"per s, last {spark} s" if spark >= 16 else "per s")):
         titles = [_aligned(column.title.rpartition("\n")[line], column) for column in columns]
-        rows.append(fit([(" ".join([" ", *titles, *[words] * (spark >= 7)]), "dim")], inner))
+        rows.append(
+            fit([(" ".join([" ", *titles, *([words] if spark >= 7 else [])]), "dim")], inner)
+        )
     return rows
 
 

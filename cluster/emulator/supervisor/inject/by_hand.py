@@ -169,6 +169,6 @@ def _no_match(fault: Running, found: list[Held], able: list[Held], held: list[He
 
 def _listed(messages: Sequence[Held], names: NodeNames) -> str:
     counts = Counter(one.text(names) for one in messages)
-    texts = [text + f" ({count})" * (count > 1) for text, count in counts.items()]
+    texts = [text + (f" ({count})" if count > 1 else "") for text, count in counts.items()]
     more = [f"and {len(texts) - _LISTED_MAX} more"] if texts[_LISTED_MAX:] else []
     return ", ".join(texts[:_LISTED_MAX] + more)

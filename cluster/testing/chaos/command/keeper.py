@@ -68,7 +68,7 @@ class _Keeper:
         try:
             child = _spawn(order)
         except OSError as error:
-            advice = "; check its #! line" * (error.errno in (errno.ENOENT, errno.ENOEXEC))
+            advice = "; check its #! line" if error.errno in (errno.ENOENT, errno.ENOEXEC) else ""
             return Ending(
                 cluster_time.unix_s(), problem=f"could not start: {error.strerror}{advice}"
             )

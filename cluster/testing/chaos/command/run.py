@@ -199,7 +199,9 @@ class _Execution:
             missed = [] if has_played else self._player.missed()
             finding = judges.judge_faults(evidence, list(faults.values()), missed)
             evidence.found.append(finding)
-            evidence.notes += [finding.reason] * (finding.verdict is Verdict.PASS and bool(faults))
+            evidence.notes += (
+                [finding.reason] if finding.verdict is Verdict.PASS and bool(faults) else []
+            )
 
     def _keep(self, process: CommandProcess, transcript: Transcript) -> None:
         record, notes = self._record, self._evidence.notes

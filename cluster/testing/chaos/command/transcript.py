@@ -86,4 +86,4 @@ def _shortened(line: bytes) -> bytes:
 
 def _text(line: bytes) -> str:
     text = printable(_ESCAPES.sub(b"", line.rstrip(b"\r")), keep="\t")
-    return text[:LINE_BYTES_MAX] + "…" * (max(len(line), len(text)) > LINE_BYTES_MAX)
+    return text[:LINE_BYTES_MAX] + ("…" if max(len(line), len(text)) > LINE_BYTES_MAX else "")

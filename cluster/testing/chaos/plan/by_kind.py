@@ -95,5 +95,5 @@ def setup_for(kind: NodeKind) -> Setup:
 
 def without_steps(system: str, shape: ScenarioCluster, traffic: Traffic, end: str = "") -> Scenario:
     """Return a scenario for `Planner.blank`. It lasts as long as a test of Maelstrom."""
-    title = f"{system} on {shape.nodes} node{'s' * (shape.nodes > 1)}{end}"
+    title = f"{system} on {shape.nodes} node{('s' if shape.nodes > 1 else '')}{end}"
     return Scenario(title, short_name(traffic.kind), seconds=60, cluster=shape, workload=traffic)

@@ -267,7 +267,7 @@ class Charts:
                 yield self._axis.bar(
                     *span, state, names(node) + (f" in term {term}" if term else "")
                 )
-                words = [names(node)] * is_shared + [f"t{term}"] * bool(term)
+                words = ([names(node)] if is_shared else []) + ([f"t{term}"] if term else [])
                 yield from self._axis.caption(*span, " ".join(words))
             if not is_shared:
                 yield label(names(node), top + lane)

@@ -107,7 +107,7 @@ def _write_verdicts(result: RunResult, directory: Path) -> RunResult:
 def _facts(evidence: Evidence) -> list[str]:
     scenario = evidence.scenario
     system, nodes = shlex.join(evidence.command) or evidence.system, scenario.cluster.nodes
-    facts = [system, f"{nodes} node{'s' * (nodes > 1)}", f"seed {evidence.seed}"]
+    facts = [system, f"{nodes} node{('s' if nodes > 1 else '')}", f"seed {evidence.seed}"]
     facts += [printable(shlex.join(evidence.client.words))] if evidence.client else []
     facts += [f"workload {scenario.workload.kind}"] if evidence.model else []
     facts += ["all times are simulated"] if evidence.system == SIMULATED else []
@@ -332,7 +332,9 @@ def _charts(result: RunResult, charts: Charts) -> Iterator[tuple[str, Mapping[st
         styled = zip(("first", "second", "third"), lines, strict=False)
         if names := {style: name for style, name in styled if name in known}:
             legend = {style: lines[name] for style, name in names.items()}
-            where = ", at the load while it runs, else" * ("at_client" in known) + " at the leader"
+            where = (
+                ", at the load while it runs, else" if "at_client" in known else ""
+            ) + " at the leader"
             yield title + where * (unit == " ms"), legend, charts.figures(names, unit)
     for title, name, unit in (
         ("Memory", "memory_mb", " MB"),
@@ -351,7 +353,9 @@ def _transcript(result: RunResult) -> list[tuple[float, str, str]]:
     rows = [(min(at_s, client.ended_s), "", text) for at_s, text in client.output]
     for fault in evidence.faults.values():
         group, text = ACTIONS_BY_NAME[fault.action].group, without_duration(fault.text)
-        rows.append((at(fault.began_unix_ms), group, text + " (no effect)" * (not fault.strikes)))
+        rows.append(
+            (at(fault.began_unix_ms), group, text + (" (no effect)" if not fault.strikes else ""))
+        )
         if fault.ended_unix_ms is not None and fault.ended_unix_ms > fault.began_unix_ms:
             rows.append((at(fault.ended_unix_ms), group, f"end of {text}"))
     first_s = {one: sample.at_s for sample in evidence.samples[::-1] for one in sample.leaders}

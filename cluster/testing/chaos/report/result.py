@@ -101,7 +101,8 @@ class RunResult:
         ):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
-                f"other outcomes: {others}" + is_free * "; that is allowed, see --availability"
+                f"other outcomes: {others}"
+                + ("; that is allowed, see --availability" if is_free else "")
             )
         if (reached := self.rate_reached) is not None and reached < RATE_SHARE_MIN * rate:
             notes.append(

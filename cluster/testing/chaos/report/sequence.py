@@ -110,7 +110,7 @@ def _columns(rows: Sequence[MessageRow | Mark], names: Sequence[str]) -> list[st
     is_crowded = len(counts) > COLUMNS_MAX
     kept = [name for name, _ in counts.most_common(COLUMNS_MAX - is_crowded)]
     kept.sort(key=lambda name: re.sub(r"\d+", lambda number: number[0].zfill(20), name))
-    return kept + [OTHERS] * is_crowded
+    return kept + ([OTHERS] if is_crowded else [])
 
 
 class _Sheet:

@@ -103,7 +103,7 @@ def _line(kind: str, nodes: int, draws: Stream, names: NodeNames, target: NodeKi
         and (target.has_switch or target.lacks_verb("net-reorder"))
     ):
         # Nothing overtakes in a stream, so all of it is late. TCP would replace single late packets at once.
-        verb = draws.pick(("delay", "jitter", *["reorder"] * target.has_switch))
+        verb = draws.pick(("delay", "jitter", *(["reorder"] if target.has_switch else [])))
         return f"net {verb} {some(1, nodes)} --by {draws.pick(_LATE_MS)}ms"
     if kind not in OF_LINKS:
         group = "disk" if kind == "powercut" else "node"

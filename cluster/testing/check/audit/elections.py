@@ -196,7 +196,11 @@ class Elections:
         self._led.add((node.name, term))
         replies = self._replies[node.name]
         voters = sorted({x.origin for x, _ in replies if x.term == term and x.ok is not False})
-        votes = f", with the vote{'s' * (len(voters) > 1)} of {', '.join(voters)}" if voters else ""
+        votes = (
+            f", with the vote{('s' if len(voters) > 1 else '')} of {', '.join(voters)}"
+            if voters
+            else ""
+        )
         self._found.tell(message, "win", f"leads in term {term}{votes}")
         dialect, supporters = self._dialect, [*voters, node.name]
         if not dialect.can_count or (campaign and dialect.is_majority(supporters)):

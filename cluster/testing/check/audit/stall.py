@@ -49,10 +49,10 @@ class Stall:
         for group in sorted(common[:_KINDS_MAX], key=lambda group: group[0].at_ns):
             senders, last = Counter(x.origin for x in group), group[-1]
             verb = "refuse" if last.refuses else "send"
-            verb += "s" * (len(senders) == 1) + " with" * (last.refuses)
+            verb += ("s" if len(senders) == 1 else "") + (" with" if last.refuses else "")
             text = f"{listed(senders)} {verb} {last.kind} {times(len(group))}"
             if len({str(x) for x in group[:: max(1, len(group) // 50)]} | {str(last)}) == 1:
-                yield f"{text}, to {listed({x.dest for x in group})}{', always' * (len(group) > 1)}: {last}."
+                yield f"{text}, to {listed({x.dest for x in group})}{(', always' if len(group) > 1 else '')}: {last}."
             else:
                 yield f"{text}; the last, from {last.origin} to {last.dest} at {clock(last.at_ns)}: {last}."
         if rest := common[_KINDS_MAX:]:

@@ -102,7 +102,10 @@ class Trail:
         ]
         kinds = Counter(f"{x.kind} from {x.origin}" for x in got)
         text = ", ".join(f"{count} {kind}" for kind, count in kinds.most_common(_KINDS_MAX))
-        return text + " and others" * (len(kinds) > _KINDS_MAX) or "no message of another node"
+        return (
+            text + (" and others" if len(kinds) > _KINDS_MAX else "")
+            or "no message of another node"
+        )
 
     def suspicion(self) -> tuple[str, tuple[Rule, ...]]:
         """Return what explains the answer if no message broke a rule, and the rules that it fits."""

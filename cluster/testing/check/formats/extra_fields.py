@@ -66,7 +66,7 @@ class ExtraFields:
                     f"{f!r} has no value, but a field {name!r}; write it as 'value', or remove it",
                 )
         names = ", ".join(f"{name!r:.40}" for name in list(self._names)[:_NAMED_MAX])
-        more = ", ..." * (len(self._names) > _NAMED_MAX)
+        more = ", ..." if len(self._names) > _NAMED_MAX else ""
         return [f"ignored unknown fields: {names}{more}"] if names else []
 
 

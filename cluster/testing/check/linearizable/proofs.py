@@ -64,7 +64,9 @@ def _of_register(answer: Operation, value: Hashable, acts: _Acts) -> Proof | Non
     """Prove that a read or a cas cannot have found `value`."""
     others = [(op, action) for op, action in acts if op is not answer]
     writes = [op for op, action in others if op.f != "read" and action[-1] == value]
-    written = [op.ret for op in writes if op.call < answer.ret] + [BEFORE] * (value is None)
+    written = [op.ret for op in writes if op.call < answer.ret] + (
+        [BEFORE] if value is None else []
+    )
     if not written and writes:
         reason = f"{answer} ended before the first write of that value began: {writes[0]}"
         return Proof(reason, (answer, writes[0]), "unwritten")

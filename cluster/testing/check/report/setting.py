@@ -73,7 +73,7 @@ class Setting:
     def near(self, begin: float, end: float) -> str:
         """Say how a span lies to its `nearest` faults."""
         texts = Counter(self._relation(one, begin, end) for one in self.nearest(begin, end))
-        return "\n".join(text + f" ({n} times)" * (n > 1) for text, n in texts.items())
+        return "\n".join(text + (f" ({n} times)" if n > 1 else "") for text, n in texts.items())
 
     def _relation(self, fault: FaultSpan, begin: float, end: float) -> str:
         if fault.begin > end:

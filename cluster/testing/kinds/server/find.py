@@ -145,7 +145,9 @@ def _server(source: _Source, additions: _Additions, parts: Mapping[str, Recipe])
         raise UsageError("etcd does not support --property; give flags after --")
     directory = path.absolute().parent
     values = {"recipe_dir": str(directory), "python": sys.executable} | _installation(recipe, place)
-    values |= _check_placeholders(recipe, [*values, *["program"] * bool(recipe.program)], parts)
+    values |= _check_placeholders(
+        recipe, [*values, *(["program"] if recipe.program else [])], parts
+    )
     _check_additions(recipe, *additions)
     if recipe.program and "program" not in values:
         values["program"] = _program(recipe.program, directory, recipe)
@@ -379,10 +381,10 @@ def _check_additions(recipe: Recipe, args: Sequence[str], properties: Mapping[st
     takes_args = any(ARGS in words_of(command) for _, command in recipe.all_commands())
     takes_properties = any("properties" in names_in(text) for _, text in recipe.templates())
     if args and not takes_args:
-        advice = "; use --property NAME=VALUE" * takes_properties
+        advice = "; use --property NAME=VALUE" if takes_properties else ""
         raise ValueError(f"run: no command has {ARGS}, so there is no place for {args[0]}{advice}")
     if properties and not takes_properties:
-        advice = "; give flags after --" * takes_args
+        advice = "; give flags after --" if takes_args else ""
         raise ValueError(
             f"file: no file contains {{properties}}, so --property has no place{advice}"
         )

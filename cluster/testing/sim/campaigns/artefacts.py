@@ -97,7 +97,7 @@ def _keep_story(
         ),
         f"see the messages:  raftdeck sim watch {again}",
         f"see every event:   raftdeck sim replay --log-stderr {again}",
-        *[f"shrink it further: raftdeck sim minimise {again}"] * (not shrunk.complete),
+        *([f"shrink it further: raftdeck sim minimise {again}"] if not shrunk.complete else []),
     ]
     write_atomically(schedule, encode_plan(shrunk.plan, failure.kind))
     write_atomically(directory / "schedule.txt", "\n".join(story) + "\n")

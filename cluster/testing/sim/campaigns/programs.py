@@ -90,7 +90,7 @@ class GuestProfile:
     def options(self, *first: str) -> str:
         """Return the end of a command line that names the program."""
         name, *arguments = self.words
-        return shlex.join([*first, "--bin", name, *["--"] * bool(arguments), *arguments])
+        return shlex.join([*first, "--bin", name, *(["--"] if arguments else []), *arguments])
 
     def run_fresh(self, plan: GuestPlan) -> GuestOutcome:
         """Run a plan with a journal, and with a new process for each life of a node."""
@@ -165,7 +165,7 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
                     campaign.warn([_SURVIVES.format(", ".join(names))])
             campaign.add(profile.result(seed, run))
             campaign.exercised.merge(run.exercised)
-            campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])
+            campaign.warn([*run.warnings, *([_SPARED] if run.spared and not run.failure else [])])
             if run.unknown and not run.failure:
                 campaign.undecided += 1
                 again = profile.options(str(seed), *profile.flags)
@@ -228,7 +228,7 @@ def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:
                 continue
             same = next(at for at, (a, b) in enumerate(zip_longest(*lines)) if a != b)
             start = max(0, same - _CONTEXT_BYTES)
-            shown = ["…" * bool(start) + quoted(line[start:]) for line in lines]
+            shown = [("…" if start else "") + quoted(line[start:]) for line in lines]
             cause = f"{one.cause.kind} from {one.cause.src}" if one.cause else "a tick"
             return (
                 f"the program is {NOT_DETERMINISTIC}. Two runs of seed {plan.seed} diverge at"

@@ -82,7 +82,9 @@ class Exercised:
                 f"{text}; a program must offer changes_members in init_ok, and acknowledge a change"
             )
         text += "; each seed uses only some faults, so try more seeds"
-        return text + " (forwarded requests are never duplicated)" * ("duplicate" in self.idle)
+        return text + (
+            " (forwarded requests are never duplicated)" if "duplicate" in self.idle else ""
+        )
 
     def lines(self) -> list[str]:
         """Return the counts for a person."""

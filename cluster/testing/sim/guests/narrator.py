@@ -158,7 +158,7 @@ class Narrator:
         """Say what the failed node got. After a panic, Go sleeps for some ms, and so exits on a tick."""
         steps = (x for x in run.journal if isinstance(x, Step) and x.node == last.node)
         recent = [x.cause for x in steps if x.cause and last.at_ns - x.at_ns < _DYING_NS][-1:]
-        causes = ["a tick"] * (last.cause is None) + [f"{x.src}'s {x}" for x in recent]
+        causes = (["a tick"] if last.cause is None else []) + [f"{x.src}'s {x}" for x in recent]
         self._say(last, Weight.ODD, "end", f"gets {', just after '.join(causes)}", *recent)
 
     def _note(self, note: Note) -> None:
@@ -196,7 +196,7 @@ class Narrator:
             are="are" if len(note.nodes) > 1 else "is",
             until="until the others acknowledge a write" if is_last else f"until {end}",
             messages=("Some messages" if fault.types == ALL_TYPES else "Some types of messages")
-            + f" from or to {who}" * (len(note.nodes) < self._plan.nodes),
+            + (f" from or to {who}" if len(note.nodes) < self._plan.nodes else ""),
             rate=fault.amount / TRUE_RATE,
             neighbours="its nearest" if is_wide else "two",
         )
@@ -217,7 +217,7 @@ class Narrator:
             and (sent.dropped == LOST if fault.kind is FaultKind.LOSS else len(sent.arrivals) > 1)
         )
         counts = ", ".join(f"{count} {kind}" for kind, count in kinds.most_common(_TYPES_MAX))
-        return counts and f": {counts}" + " and others" * (len(kinds) > _TYPES_MAX)
+        return counts and f": {counts}" + (" and others" if len(kinds) > _TYPES_MAX else "")
 
     def _step(self, step: Step) -> None:
         node, cause = self._nodes[step.node], step.cause
@@ -410,7 +410,7 @@ def _of_log(old: _Status, new: _Status, inherited: int) -> Iterator[tuple[Weight
 
 
 def _restart(old: _Status, new: _Status) -> tuple[Weight, str]:
-    lost = [f"term {old.term}"] * (new.term < old.term)
+    lost = [f"term {old.term}"] if new.term < old.term else []
     if old.vote and (lost or (not new.vote and new.term == old.term)):
         lost.append(f"the vote for {old.vote}")
     if new.last is not None and new.last < (old.last or 0):

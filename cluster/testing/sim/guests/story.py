@@ -137,7 +137,7 @@ def _focused(sentences: list[Sentence]) -> list[Sentence]:
         if each.weight is Weight.ODD:
             origins.update(sent.step for sent in each.quoted)
         elif each.topic in ("campaign", "vote"):
-            terms += [each.term] * (each.step in origins)
+            terms += [each.term] if each.step in origins else []
             if each.term in terms:
                 each.weight = Weight.NOTABLE
             elif each.term < last_won:
@@ -179,7 +179,7 @@ def ending(run: GuestOutcome) -> str:
 
 def _title(plan: GuestPlan, inquiry: Inquiry) -> str:
     inferred = " (terms, votes and logs are inferred)" if _is_inferred(inquiry) else ""
-    nodes = f"{plan.nodes} node{'s' * (plan.nodes > 1)}"
+    nodes = f"{plan.nodes} node{('s' if plan.nodes > 1 else '')}"
     return f"{short_name(plan.traffic.kind)} on {nodes}, seed {plan.seed}, in virtual seconds{inferred}"
 
 
@@ -197,7 +197,7 @@ def _logged(step: Step, logs: Collection[str]) -> Iterator[str]:
         yield from (f"stderr: {line}" for line in step.stderr.expandtabs(4).splitlines())
     if "net-send" in logs:
         for sent in step.sent:
-            yield f"→ {sent.dest} {body(sent)}" + f" [{sent.dropped}]" * bool(sent.dropped)
+            yield f"→ {sent.dest} {body(sent)}" + (f" [{sent.dropped}]" if sent.dropped else "")
 
 
 def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:

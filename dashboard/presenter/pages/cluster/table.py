@@ -151,7 +151,7 @@ def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[R
     for column, wide in plan.shown.items():
         is_short = len(column.title) >= wide and column in SHORT_TITLES
         titles += (SHORT_TITLES[column] if is_short else column.title).rjust(wide)
-    titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" * bool(plan.timer)
+    titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" if plan.timer else ""
     span = f"last {round(past * step_ms / 1000)} s"
     texts = f"{lanes.measure.title}, {lanes.scale}, {span}", f"{lanes.scale}, {span}", span, ""
     rows: list[Row] = [((f"{titles}  {next(x for x in texts if len(x) <= past)}".rstrip(), "dim"),)]

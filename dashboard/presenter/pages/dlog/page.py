@@ -102,7 +102,7 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
         )
     rows = table(columns, lines, size.width - 2)
     has_more = any(report.has_more_groups for report in dlog.reports(frame).values())
-    words = f"  {len(shown)} of {len(lags)}{' or more' * has_more}; all: raftdeck dlog groups"
+    words = f"  {len(shown)} of {len(lags)}{(' or more' if has_more else '')}; all: raftdeck dlog groups"
     is_cut = has_more or len(shown) < len(lags)
     return box([("Consumer groups", "title"), (words if is_cut else "", "dim")], rows, *size)
 
@@ -191,5 +191,5 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     words = (
         f"  █ row and column share up to {most:,}; copysets: {len(copysets)}" if copysets else ""
     )
-    note = f"↑↓ {len(shown)} of {len(nodes)}" * (len(shown) < len(nodes))
+    note = f"↑↓ {len(shown)} of {len(nodes)}" if len(shown) < len(nodes) else ""
     return box([("Records by node", "title"), (words, "dim")], rows, *size, note)

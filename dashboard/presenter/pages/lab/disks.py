@@ -41,6 +41,6 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
                 (f"{megabytes(rates[node]):>7}", "strong"),
             )
         )
-    note = f"{leads.total()} partition{'s' * (leads.total() != 1)}" if leads else ""
+    note = f"{leads.total()} partition{('s' if leads.total() != 1 else '')}" if leads else ""
     more = f" {len(shown)} of {len(rates)}" if len(shown) < len(rates) else ""
     return box([("Disks", "title"), (f"{more} in MB/s", "dim")], rows, *size, note)

@@ -221,7 +221,7 @@ def _titled(change: Change, width: int) -> list[Span]:
     turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
     for omitted in range(len(turns)):  # the oldest turns give way
         if len(mark + text) > width:
-            text = ", ".join(["…"] * bool(omitted) + turns[omitted:])
+            text = ", ".join((["…"] if omitted else []) + turns[omitted:])
     return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
 
 
@@ -362,6 +362,8 @@ def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
             (f" {load.stale:,} of {load.reads:,} answers stale ", "warn" if load.stale else "dim")
         ]
     if load and (lost or is_on):
-        return lost or [(f" {load.acked:,} acknowledged{', 0 lost' * bool(load.audits)} ", "dim")]
+        return lost or [
+            (f" {load.acked:,} acknowledged{(', 0 lost' if load.audits else '')} ", "dim")
+        ]
     can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)
     return [(" W ", "key"), (" starts a load ", "strong")] if can_start else []

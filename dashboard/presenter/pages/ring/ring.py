@@ -187,7 +187,7 @@ def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
     if share is None or seen.state is None:
         return (flat,) * width
     seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
-    note = f" {seconds:.1f}s" * is_slow, "dim"
+    note = (f" {seconds:.1f}s" if is_slow else ""), "dim"
     if votes := votes_note(seen.reading, 0):
         note = f" {votes}", "candidate"
     room = width - len(note[0])

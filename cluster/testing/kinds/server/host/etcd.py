@@ -65,7 +65,7 @@ class Reader:
                 )
                 is_ready, problem = not problem, problem or "reading its term needs authentication"
             self._has_served = True
-        known += ["wal"] * bool(self._first)
+        known += ["wal"] if self._first else []
         server = replace(self._server, ready=is_ready, known=(*known,), problem=problem)
         return replace(base, groups=(group,), wal=self._wal(), server=server)
 

@@ -100,7 +100,7 @@ class Reader:
         state = answer.topics[0].partitions[0]
         if not state.error_code:
             group = _group("leader", state.leader_epoch, self._node, max(0, state.high_watermark))
-            return group, ("term", "leader", *["commit"] * (state.high_watermark >= 0))
+            return group, ("term", "leader", *(["commit"] if state.high_watermark >= 0 else []))
         for path in self._files.glob(f"*/{_LOG}-0/quorum-state"):
             with contextlib.suppress(FileNotFoundError):
                 stored = json.loads(path.read_bytes())
