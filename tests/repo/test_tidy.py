@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from scripts._gate import EXPECTED_SKIPS
+from tests.repo.habits import loop_as_condition, packed_statement, times_condition
 from tests.support.installing import PROJECT
 from tests.support.paths import ROOT
 from tests.support.sources import statements_of
@@ -249,6 +250,9 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
     (stilted_message, lambda: python_files(*PACKAGES)),
     (python_warning, lambda: python_files(*PACKAGES)),
     (undocumented, lambda: python_files(*PACKAGES)),
+    (packed_statement, lambda: python_files(*PACKAGES, "scripts")),
+    (loop_as_condition, lambda: python_files(*PACKAGES, "scripts")),
+    (times_condition, lambda: python_files(*PACKAGES, "scripts")),
     (machine_path, lambda: [ROOT / "requirements.lock", ROOT / "pyproject.toml"]),
     (address, lambda: [ROOT / "requirements.lock"]),
     (unkept_changelog, lambda: [ROOT / "CHANGELOG.md"]),
@@ -286,6 +290,14 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (undocumented, "x = 1", '"""Why."""\nx = 1'),
     (undocumented, '"""M."""\ndef f(): ...', '"""M."""\ndef _f(): ...'),
     (undocumented, '"""M."""\nclass A:\n  "A."\n  def f(self): ...', '"""M."""\nclass A: "A."'),
+    (packed_statement, "x = f(\n  1, 2,\n)  # fmt: skip", "X = (\n  1, 2,\n)  # fmt: skip"),
+    (packed_statement, "def f():\n  x = [\n  1,\n]  # fmt: skip", "X = set({\n1,\n})  # fmt: skip"),
+    (packed_statement, "def f():\n  # fmt: off\n  g()", "# fmt: off\nX = 1"),
+    (loop_as_condition, "for a in b if c else (): f()", "for a in b if c else d: f()"),
+    (loop_as_condition, "[a for a in ([] if c else b)]", "[a for a in b if not c]"),
+    (times_condition, '" " * (a > b)', '" " * (a - b)'),
+    (times_condition, '" (quiescent)" * state.quiescent', '"-" * state.width'),
+    (times_condition, "is_late * [a]", "count * [a]"),
     (machine_path, "--find-links /opt/wheels", "a/opt/b"),
     (address, "--extra-index-url https://registry/simple", "zstandard==1.0"),
     (unkept_changelog, KEPT.replace("Changelog", "Changes"), KEPT),

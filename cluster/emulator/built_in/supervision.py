@@ -19,7 +19,7 @@ class BuiltInSupervision(Supervision):
         cls,
         spec: ClusterSpec,
         run_dir: Path,
-        program: NodeProgram,  # noqa: ARG003
+        program: NodeProgram,
     ) -> contextlib.AbstractContextManager[object]:
         """See `Supervision`. Kafka's gateways need the cluster's timeline."""
         return running_timeline(spec.data_dir) if spec.kafka else contextlib.nullcontext()

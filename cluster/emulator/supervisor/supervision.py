@@ -39,8 +39,8 @@ class Supervision:
     @classmethod
     def occupy(
         cls,
-        spec: ClusterSpec,
-        run_dir: Path,
+        spec: ClusterSpec,  # noqa: ARG003
+        run_dir: Path,  # noqa: ARG003
         program: NodeProgram,  # noqa: ARG003
     ) -> contextlib.AbstractContextManager[object]:
         """Hold what the cluster needs beside its directories, as long as it runs. Raises `CommandError`."""
