@@ -133,8 +133,7 @@ class Deck:
         Raises `VerdictError` if the verdict is not `pass`. An error of the block gets the report's path.
         """
         __tracebackhide__ = True
-        if shared and self.pool is None:
-            raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
+        self._check_sharing(shared=shared)
         server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
         request = TestRequest(
             program=_real_nodes(server, properties, settings, client, workload),
@@ -147,9 +146,8 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
-        shared = shared or self._is_repeating
         spec, program = _warned(plan.spec(self.seed, directory), evidence), plan.program
-        pool = self._pool_if(shared=shared and can_share(spec) and "data_dir" not in settings)
+        pool = self._pool_for(spec, settings, shared=shared)
         with self._opened(directory, evidence), contextlib.ExitStack() as running:
             cluster = running.enter_context(
                 _launched(spec, program, directory)
@@ -264,10 +262,19 @@ class Deck:
     def _is_repeating(self) -> bool:
         return self._exploration is not None and self._exploration.is_repeating
 
-    def _pool_if(self, *, shared: bool) -> ClusterPool | None:
-        if not shared and self.pool is not None:
+    def _check_sharing(self, *, shared: bool) -> None:
+        if shared and self.pool is None:
+            raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
+
+    def _pool_for(
+        self, spec: ClusterSpec, settings: Mapping[str, Any], *, shared: bool
+    ) -> ClusterPool | None:
+        """Return the pool that lends this cluster; None if the block gets a cluster of its own."""
+        if (shared or self._is_repeating) and can_share(spec) and "data_dir" not in settings:
+            return self.pool
+        if self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
-        return self.pool if shared else None
+        return None
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None

@@ -1,7 +1,7 @@
 """What a node says of itself: gathers a `NodeSnapshot` from the parts that count. Main thread."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, cast
 
@@ -13,6 +13,7 @@ from node.faults.disk import DiskState
 from node.kv.machine import KeyValueMachine
 from node.policy.readiness import NO_LAG, Lag
 from node.policy.state import Tenure
+from node.raft.progress import Progress
 from node.raft.types import NO_NODE, GroupId, NodeId
 from node.runtime.failure_detector import FailureDetector
 from node.runtime.group import GroupRuntime
@@ -219,10 +220,15 @@ def group_row(
         elected_by=core.elected_by,
         contents=contents,
         lags=None if leadership is None else _lags(core.config.node, group.policy.tenure),
-        peers=tuple(
-            PeerSnapshot(peer, progress.match, progress.next, progress.state.value)
-            for peer, progress in (leadership.progress.items() if leadership else ())
-        ),
+        peers=() if leadership is None else _peers(leadership.progress),
+    )
+
+
+def _peers(progress_by_peer: Mapping[NodeId, Progress]) -> tuple[PeerSnapshot, ...]:
+    """Return how far the leader has replicated its log to each peer."""
+    return tuple(
+        PeerSnapshot(peer, progress.match, progress.next, progress.state.value)
+        for peer, progress in progress_by_peer.items()
     )
 
 

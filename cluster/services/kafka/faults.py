@@ -141,37 +141,34 @@ def _of_offsets(group: Any, code: int, *, is_old: bool = False) -> Fields:
     }
 
 
+def _failed_produce(request: Any, error: Fields) -> Fields:
+    failure = error | {"base_offset": -1}
+    responses = []
+    for topic in request.topic_data:
+        partitions = [{"index": partition.index} | failure for partition in topic.partition_data]
+        responses.append({"name": topic.name, "partition_responses": partitions})
+    return {"responses": responses}
+
+
+def _failed_fetch(request: Any, error: Fields) -> Fields:
+    failure = error | _NO_OFFSETS | {"aborted_transactions": [], "records": b""}
+    responses = []
+    for topic in request.topics:
+        partitions = [{"partition_index": asked.partition} | failure for asked in topic.partitions]
+        responses.append(
+            {"topic": topic.topic, "topic_id": topic.topic_id, "partitions": partitions}
+        )
+    return {"responses": responses}
+
+
 def _of_partitions(kind: str, request: Any, code: int) -> Fields:
     """Return the response of a request that has an error for each partition; empty for any other."""
     error = {"error_code": code}
     match kind:
         case "Produce":
-            part = error | {"base_offset": -1}
-            return {
-                "responses": [
-                    {
-                        "name": topic.name,
-                        "partition_responses": [
-                            {"index": x.index} | part for x in topic.partition_data
-                        ],
-                    }
-                    for topic in request.topic_data
-                ]
-            }
+            return _failed_produce(request, error)
         case "Fetch":
-            empty = error | _NO_OFFSETS | {"aborted_transactions": [], "records": b""}
-            return {
-                "responses": [
-                    {
-                        "topic": topic.topic,
-                        "topic_id": topic.topic_id,
-                        "partitions": [
-                            {"partition_index": x.partition} | empty for x in topic.partitions
-                        ],
-                    }
-                    for topic in request.topics
-                ]
-            }
+            return _failed_fetch(request, error)
         case "AddPartitionsToTxn":
             part = {"partition_error_code": code}
             return {

@@ -54,9 +54,9 @@ def learn_points(state: State, setup: Setup, evidence: Evidence, directory: Path
         if not first_step_s < evidence.at(seen.unix_ms) < evidence.seconds:
             continue
         is_early = evidence.began_unix_ms < began_ms > seen.unix_ms - 1000 * state.start_s
-        has_restarted = any(
-            (x.kind, x.node) == ("started", seen.node) and x.unix_ms <= began_ms
-            for x in (evidence.events if is_early else ())
+        has_restarted = is_early and any(
+            (event.kind, event.node) == ("started", seen.node) and event.unix_ms <= began_ms
+            for event in evidence.events
         )
         activity = _activity(evidence, seen)
         if has_restarted and not activity.startswith(DURING):

@@ -84,10 +84,13 @@ def _sentences(
                 topic == "append",
             )
             sentences.append(sentence)
-    sentences += (
-        Sentence(x.at_ns, Weight.ODD, "rule", [x.node], str(x), x.message.step, has_pronoun=True)
-        for x in (causes.offences if causes else ())
-    )
+    if causes:
+        sentences += (
+            Sentence(
+                x.at_ns, Weight.ODD, "rule", [x.node], str(x), x.message.step, has_pronoun=True
+            )
+            for x in causes.offences
+        )
     return sorted(sentences, key=lambda each: each.at_ns)
 
 
