@@ -189,7 +189,8 @@ class History:
 
     def put_before(self, samples: Iterable[Sample]) -> None:
         """Add samples from before the oldest one. Others are ignored."""
-        kept, self._samples = self._samples, []
+        kept = self._samples
+        self._samples = []
         oldest = kept[0].unix_ms if kept else None
         for sample in (*(s for s in samples if oldest is None or s.unix_ms < oldest), *kept):
             self._add(sample)
@@ -274,12 +275,14 @@ class History:
         """Return a group's commits per second over the last second; None if unknown."""
         if group >= GROUPS_KEPT_MAX:
             return None
-        new, old = self.at(unix_ms), self.at(unix_ms - RATE_WINDOW_MS)
+        new = self.at(unix_ms)
+        old = self.at(unix_ms - RATE_WINDOW_MS)
         if new is None or old is None or new.told_ms <= old.told_ms:
             return None
         if new.unix_ms < unix_ms - STALE_MS:
             return None  # nothing was reported for a while, so its rate is unknown
-        after, before = _high_or_none(new, group), _high_or_none(old, group)
+        after = _high_or_none(new, group)
+        before = _high_or_none(old, group)
         if after is None or before is None:
             return None
         return max(0, after - before) * 1000 / (new.told_ms - old.told_ms)

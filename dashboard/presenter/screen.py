@@ -100,7 +100,8 @@ def compose(
     picture: Picture, view: View, size: Size, beside: Beside, heights: Layout | None = None
 ) -> tuple[Row, ...]:
     """Return the whole screen. The rows of the tabs and the footer are blank."""
-    heights, width = heights or layout(view, size), size.width
+    heights = heights or layout(view, size)
+    width = size.width
     parts: Sequence[Sequence[Row]] = (
         [header_row(picture, view, width)],
         [],

@@ -161,10 +161,12 @@ def rule(title: Sequence[Span], width: int) -> Row:
 
 def wrapped(row: Sequence[Span], width: int, indent: int = 0) -> list[Row]:
     """Break a row between words into rows of at most `width`. All but the first are indented."""
-    text, width = plain(tuple(row)), max(1, width)
+    text = plain(tuple(row))
+    width = max(1, width)
     if cells(text.rstrip()) <= width:
         return [cut(row, 0, width)]
-    text, margin = _in_cells(re.sub(r"\s", " ", text)), " " * min(indent, width // 2)
+    text = _in_cells(re.sub(r"\s", " ", text))
+    margin = " " * min(indent, width // 2)
     if _RIGHT_HALF in text:  # a character that a break divides goes to the upper row
         width = max(len(margin) + 1, width - 1)
     rows: list[Row] = []
@@ -229,7 +231,8 @@ def _in_thousands(value: float) -> tuple[str, str]:
     """Return at most three characters of a number, and the decimal prefix that goes with them."""
     prefix = 0
     while value >= 999.5 and prefix < len(_PREFIXES) - 1:
-        value, prefix = value / 1000, prefix + 1
+        value = value / 1000
+        prefix = prefix + 1
     has_decimal = value < 9.95 and (prefix or 0 < value < 1)
     return f"{max(value, 0.1):.1f}" if has_decimal else f"{value:.0f}", _PREFIXES[prefix]
 

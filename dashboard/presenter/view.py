@@ -279,7 +279,8 @@ class View:
 
 def nodes_shown(frame: ClusterFrame, view: View, room: int) -> tuple[NodeFrame, ...]:
     """Return the nodes that fit into this many rows. The selected one is always among them."""
-    nodes, room = listed(frame), max(1, room)
+    nodes = listed(frame)
+    room = max(1, room)
     place = next((at for at, part in enumerate(nodes) if part.node == view.selected), 0)
     first = first_shown(place, len(nodes), room)
     return nodes[first : first + room]

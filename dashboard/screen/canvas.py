@@ -47,7 +47,8 @@ class Canvas(ScrollView, can_focus=False):
             rows = self._draw(Size(width - bool(hidden), height))
         self.virtual_size = geometry.Size(0, height + hidden if hidden else 0)
         self.show_vertical_scrollbar = hidden > 0  # at once, or it would miss the next keys
-        before, self.rows = self.rows, rows
+        before = self.rows
+        self.rows = rows
         changed = [
             Region(0, y, width, 1) for y in range(height) if rows[y : y + 1] != before[y : y + 1]
         ]
@@ -57,7 +58,8 @@ class Canvas(ScrollView, can_focus=False):
     @override
     def render_line(self, y: int) -> Strip:
         """Return one line in colours, for Textual."""
-        theme, row = self.app.theme, self.rows[y] if y < len(self.rows) else ()
+        theme = self.app.theme
+        row = self.rows[y] if y < len(self.rows) else ()
         segments = [Segment(printable(text), style_of(theme, name)) for text, name in row]
         return (
             Strip(segments).simplify().adjust_cell_length(self.size.width, style_of(theme, "text"))

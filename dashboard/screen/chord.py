@@ -65,7 +65,8 @@ def choices_for(
     """Return every verb as a choice, for a node if one is given."""
     found: list[Choice] = []
     for action in actions:
-        key, refusal = action.key, _refusal(action, part, frame)
+        key = action.key
+        refusal = _refusal(action, part, frame)
         other = next((c.name for c in found if c.key == key and not c.refused), None)
         if part is not None and other is not None and not refusal:
             refusal = f"{key} is {other}"
@@ -171,7 +172,8 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     reachable = set(frame.connected(group))
     others = set(frame.connected(group, without=node))
     voters = frame.deciding(group, others)
-    needed, left = quorum_size(len(voters)), len(others.intersection(voters))
+    needed = quorum_size(len(voters))
+    left = len(others.intersection(voters))
     counts = f"{left} of {len(voters)} take part, {needed} {'is' if needed == 1 else 'are'} needed"
     if node not in reachable:
         return f"{frame.names(node)} is out already: {counts}"

@@ -135,7 +135,8 @@ class Controller:
     @property
     def picture(self) -> Picture:
         """The frames as of the cursor's time."""
-        source, time = self.source, self.time
+        source = self.source
+        time = self.time
         span = source.span() or (0, 0)
         if time.cursor_ms is not None:  # a kept picture can be older than the source's frames
             span = min(span[0], time.cursor_ms), span[1]
@@ -255,7 +256,8 @@ class Controller:
 
     def _is_at_rest(self) -> bool:
         """Tell whether the first page would look as before, except for what moves once a second."""
-        before, self._essence = self._essence, None
+        before = self._essence
+        self._essence = None
         is_plain = self.view.page == "main" and self.view.mode == "live" and not self.view.large
         if self.frame and is_plain and not self.source.problem and self.dialog is None:
             self._essence = essence(self.frame, self.view.group)
@@ -300,7 +302,8 @@ class Controller:
             view = self.events.left(self.view)
             group = view.group if view.group < shown.groups else 0
             self.view = replace(view, group=group, messages=MessageView(only=view.messages.only))
-        self._present_run, self._shown_run = self.time.run, shown.supervisor_pid
+        self._present_run = self.time.run
+        self._shown_run = shown.supervisor_pid
 
     def keep_selection(self) -> None:
         """At first, select the node that went down last, or else the leader. Select only nodes of the shown frame."""
@@ -383,7 +386,8 @@ class Controller:
 
     def answer(self, text: str) -> None:
         """Close a prompt with its text, or a question with a key."""
-        dialog, self.dialog = self.dialog, None
+        dialog = self.dialog
+        self.dialog = None
         if isinstance(dialog, Prompt):
             dialog.then(text.strip())
         elif isinstance(dialog, Question) and text == "y":
@@ -405,7 +409,8 @@ class Controller:
     def turn_to(self, page: Page) -> None:
         """Open a page."""
         zoomed = self.view.zoomed and page != "main"
-        self.view, self._before_large = replace(self.view.turned_to(page), zoomed=zoomed), None
+        self.view = replace(self.view.turned_to(page), zoomed=zoomed)
+        self._before_large = None
         if self.view.page in ("main", "node"):
             self._home = self.view.page
 

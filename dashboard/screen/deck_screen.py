@@ -93,7 +93,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
 
     def _page_rows(self, size: Size) -> tuple[Row, ...]:
         """Draw for the planned height. The widget gets it a moment later, and the picture would twitch."""
-        deck, height = self._deck, self._heights.page if self._heights else 0
+        deck = self._deck
+        height = self._heights.page if self._heights else 0
         return page_rows(
             deck.picture, deck.view, Size(size.width, height or size.height), deck.beside
         )
@@ -118,7 +119,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         """Show what has changed."""
         if not self.is_mounted:  # on a busy machine, the first tick comes before the widgets
             return
-        deck, page = self._deck, self.page
+        deck = self._deck
+        page = self.page
         self._arrange()
         for canvas in (self._header, page, self._caption, self._timeline):
             canvas.paint()
@@ -128,13 +130,16 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 page.scroll_to(y=deck.view.scroll, animate=False, immediate=True, force=True)
 
     def _arrange(self) -> None:
-        deck, view, size = self._deck, self._deck.view, Size(*self.app.size)
+        deck = self._deck
+        view = self._deck.view
+        size = Size(*self.app.size)
         deck.size = size
         if (heights := layout(view, size)) != self._heights:
             self._heights = heights
             for name, height in heights._asdict().items():
                 part = self.get_child_by_id(name)
-                part.display, part.styles.height = height > 0, height
+                part.display = height > 0
+                part.styles.height = height
         playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
         shortcuts = self._shortcuts
         self._shortcuts = (
@@ -178,7 +183,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     @override
     def active_bindings(self) -> dict[str, ActiveBinding]:
         """The bindings for the footer: those of the open page first, and as many as fit whole."""
-        deck, bound = self._deck, super().active_bindings
+        deck = self._deck
+        bound = super().active_bindings
         keys = [key for key in deck.offered(deck.keys) if key.keys and self._word(key)]
         for menu in [key for key in keys if key.command == _MENU]:
             place = keys.index(menu) + 1
@@ -188,7 +194,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                     : 1 if self.app.size.width < SHORTCUTS_FROM else None
                 ]
             )
-        room, shown = self.app.size.width, []
+        room = self.app.size.width
+        shown = []
         # These wait for room: the keys that the tabs name, and beside a shortcut the one that opens a node.
         waiting = {PAGES[name].opener.command for name in deck.tabs}
         if self._shortcuts and room < SHORTCUTS_FROM:
@@ -212,7 +219,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         return found
 
     def _word(self, key: Key) -> str:
-        view, tour = self._deck.view, self._deck.tour
+        view = self._deck.view
+        tour = self._deck.tour
         if key.when == "demo" and tour and tour.is_over:
             return ""
         if key.command == "live":
@@ -236,9 +244,11 @@ class DeckScreen(Screen[None], inherit_bindings=False):
 
     def take_button(self, event: events.MouseDown | events.MouseUp) -> None:
         """Give a click to a page with controls. The app calls this, so that later keys cannot overtake it."""
-        deck, area = self._deck, self.page.region
+        deck = self._deck
+        area = self.page.region
         row = event.screen_y - area.y if area.contains_point(event.screen_offset) else None
-        pressed, self._pressed_row = self._pressed_row, None
+        pressed = self._pressed_row
+        self._pressed_row = None
         if isinstance(event, events.MouseDown):
             self._pressed_row = row
         elif row is not None and row == pressed and (click := PAGES[deck.view.page].click):
@@ -249,7 +259,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
 
         A double click on the first screen opens that node.
         """
-        deck, y = self._deck, event.screen_y - self.page.region.y
+        deck = self._deck
+        y = event.screen_y - self.page.region.y
         if event.widget is self._timeline:
             deck.travel.pause_at(
                 moment_at(deck.picture, deck.view, self.size.width, event.screen_x)

@@ -48,7 +48,8 @@ class Faults:
         """The verbs that this dashboard offers."""
         if "act" not in self._deck.features:
             return ()
-        verbs, frame = verbs_for(self._deck.kind, self.actions), self._deck.frame
+        verbs = verbs_for(self._deck.kind, self.actions)
+        frame = self._deck.frame
         return [verb for verb in verbs if verb.name != DECLARED or (frame and frame.declared)]
 
     @property
@@ -69,7 +70,9 @@ class Faults:
     @property
     def shortcuts(self) -> tuple[tuple[str, str], ...]:
         """For the footer: the menu's keys that kill and restart the selected node, each with its words."""
-        deck, frame, node = self._deck, self._deck.frame, self._deck.view.selected
+        deck = self._deck
+        frame = self._deck.frame
+        node = self._deck.view.selected
         if frame is None or deck.view.mode != "live" or deck.source.problem or absence(frame, node):
             return ()
         verbs = [verb for verb in self.keyed if verb.name in _IN_FOOTER]
@@ -89,7 +92,8 @@ class Faults:
 
     def choose(self, key: str) -> None:
         """Take a key in the menu."""
-        deck, menu = self._deck, self._deck.dialog
+        deck = self._deck
+        menu = self._deck.dialog
         assert isinstance(menu, Menu)
         if key in ("down", "up", "tab"):
             move_node(deck, -1 if key == "up" else 1)
@@ -100,9 +104,11 @@ class Faults:
             return
         region = deck.frame.hardware.region(menu.node) if deck.frame else ""
         if key == REGION_KEY and region:
-            menu.has_region, menu.page = not menu.has_region, 0
+            menu.has_region = not menu.has_region
+            menu.page = 0
             return
-        deck.dialog, node = None, menu.node
+        deck.dialog = None
+        node = menu.node
         if (
             key in ("escape", "x", "ctrl+c", "ctrl+q", "q")
             or (frame := deck.source.latest()) is None
@@ -166,7 +172,8 @@ class Faults:
         """Show the results of the verbs that have ended. Tell whether there are any."""
         if self.undo_list is None:
             return False
-        deck, latest = self._deck, self._deck.source.latest()
+        deck = self._deck
+        latest = self._deck.source.latest()
         pid = latest.supervisor_pid if latest else 0
         told = self.undo_list.finish(deck.clock_ms(), deck.names, supervisor_pid=pid)
         for words in told:

@@ -23,10 +23,12 @@ class FileReader:
 
     def poll(self, deck: Deck) -> Beside | None:
         """Return a new result. While the display is paused, only another node or place is read."""
-        found, view = None, deck.view
+        found = None
+        view = deck.view
         self._ticks += 1
         if self._reading is not None and self._reading.done():
-            found, self._reading = self._reading.result(), None
+            found = self._reading.result()
+            self._reading = None
         is_due = view.mode == "live" and self._ticks % READ_EVERY == 0
         subject = view.selected, view.sought
         if self._reading is None and (is_due or self._subject != subject):

@@ -95,7 +95,8 @@ class LiveTour:
         """Do the next step now."""
         self._revive_waves()
         with self._changed:
-            self._hurry, self._paused = True, False
+            self._hurry = True
+            self._paused = False
             self._changed.notify_all()
 
     def pause(self) -> None:
@@ -143,7 +144,8 @@ class LiveTour:
             cluster.close()
 
     def _conduct(self, run: Demo) -> None:
-        self._writer, self._waves = run.writer, run.waves
+        self._writer = run.writer
+        self._waves = run.waves
         has_waves = not run.cluster.spec.slow
         if has_waves:
             run.waves.start()
@@ -166,7 +168,9 @@ class LiveTour:
         with self._changed:
             self._hurry = False
             self._changed.wait_for(lambda: self._stopping or self._hurry, self._result_s)
-            self._words, self._hurry, self._result_s = words, False, SHOWN_S
+            self._words = words
+            self._hurry = False
+            self._result_s = SHOWN_S
             while not self._stopping and not self._hurry and (seconds > 0 or self._paused):
                 self._waiting_s = seconds
                 before = time.monotonic()
@@ -182,7 +186,8 @@ class LiveTour:
     def _finish(self, run: Demo) -> None:
         """Stop writing, end all faults, read everything back, and judge."""
         self.report = report = run.finish()
-        acked, lost = len(report.acknowledged.digests), len(report.findings.lost)
+        acked = len(report.acknowledged.digests)
+        lost = len(report.findings.lost)
         words = f"{report.verdict.upper()} {acked:,} acked, {lost} lost"
         self._verdict = TourStatus(words, "headstrong" if report.verdict == "pass" else "bad")
         self._say(f"the tour is over: {words}. The cluster is yours until q")

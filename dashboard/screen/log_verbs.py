@@ -24,7 +24,8 @@ _PARTITIONS: Final = {"seal": 0, "split": 1, "merge": 2}
 
 def run(deck: Deck, verb: str, typed: str = "") -> None:
     """Carry out a verb of `HELP` with the words that follow it."""
-    words, count = typed.split(), _PARTITIONS[verb]
+    words = typed.split()
+    count = _PARTITIONS[verb]
     has_name = bool(words) and (len(words) != count or not words[0].isdecimal())
     name, numbers = (words[0], words[1:]) if has_name else ("", words)
     if len(numbers) not in (0, count) or not all(x.isdecimal() and len(x) < 10 for x in numbers):

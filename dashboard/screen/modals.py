@@ -209,7 +209,8 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
 
     def on_click(self, event: events.Click) -> None:
         """Run the clicked verb, or cancel after a click beside the menu."""
-        rows, (x, y) = self.canvas.rows, event.screen_offset - self.canvas.region.offset
+        rows = self.canvas.rows
+        (x, y) = event.screen_offset - self.canvas.region.offset
         if event.widget is self:
             clicked(self, partial(self._deck.faults.choose, "escape"))
             return
@@ -256,10 +257,8 @@ class PaletteScreen(CommandPalette):
         """Be ready for the keys that are already waiting."""
         self.query_one(SearchIcon).icon = ":"
         frame = self.get_child_by_type(Vertical).add_class("dialog")
-        frame.border_title, frame.border_subtitle = (
-            "Commands",
-            "enter completes or runs · esc cancels",
-        )
+        frame.border_title = "Commands"
+        frame.border_subtitle = "enter completes or runs · esc cancels"
         self.set_focus(self.query_one(Input))
         if isinstance(self.deck.dialog, Palette) and self.deck.dialog.text:
             paste(self, self.deck.dialog.text)

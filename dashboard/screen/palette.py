@@ -136,7 +136,8 @@ def _matches(
 
 def _with_value(deck: Controller, typed: str) -> list[Entry]:
     first, _, rest = typed.strip().partition(" ")
-    first, rest = first.lower(), rest.strip()
+    first = first.lower()
+    rest = rest.strip()
     if found := re.fullmatch(r"(?:node +)?add +(.+)", typed.strip().lower()):
         add = replace(ADD, run=lambda _: deck.faults.add_nodes(found[1]))
         return [Entry(f"node add {found[1]}", "add these nodes", partial(deck.run, add))]

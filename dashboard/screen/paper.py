@@ -90,6 +90,7 @@ class PaperApp(StyledApp[None]):
             self.canvas.paint()
 
     def _rows(self, size: Size) -> tuple[Row, ...]:
-        points, sizes = self._points[:], [case.value_bytes for case in CASES]
+        points = self._points[:]
+        sizes = [case.value_bytes for case in CASES]
         latest = sizes.index(points[-1].value_bytes) if points else 0
         return paper_rows(points, self._chosen - 1 if self._chosen else latest, self._status, size)

@@ -80,7 +80,8 @@ class SlideShow(Closing):
         self._way_on = way_on
         self.answers: list[Answer] = []
         self.error: Exception | None = None
-        self._lesson, self._lab = lesson, lab
+        self._lesson = lesson
+        self._lab = lab
         self._width = max(40, min(WIDTH_MAX, shutil.get_terminal_size().columns - 2))
         self._changed = threading.Condition()
         self._pages = [_Page(start, steps_begun=start - 1)]
@@ -123,18 +124,22 @@ class SlideShow(Closing):
             page = self._pages[self._at]
             earlier = sum(one.number == page.number for one in self._pages[: self._at])
             letter = ascii_lowercase[min(earlier, 25)] if earlier else ""
-            title, lines = f"{self._lesson.title} · {page.number}{letter}", tuple(page.lines)
+            title = f"{self._lesson.title} · {page.number}{letter}"
+            lines = tuple(page.lines)
             if not lines and (previous := self._pages[self._at - 1]).has_question:
                 lines = tuple((text, "dim") for text, _ in previous.lines)
             is_late = frame is not None and 0 < page.stated_ms - frame.unix_ms < LAG_MS
-            total, is_restoring = self._lesson.slides, is_last and self._lab.is_restoring
+            total = self._lesson.slides
+            is_restoring = is_last and self._lab.is_restoring
             if is_restoring:
                 lines = ((RESTORING, "dim"),)
             elif frame and page.supervisor_pid not in (None, frame.supervisor_pid):
-                title, total = OTHER_CLUSTER, 0
+                title = OTHER_CLUSTER
+                total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
             elif frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
-                title, total = f"Now {', '.join(truth)}; this text is from before", 0
+                title = f"Now {', '.join(truth)}; this text is from before"
+                total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
             usual = self._lesson.page
@@ -143,7 +148,8 @@ class SlideShow(Closing):
             shown = step.page or ("ring" if step.logs else usual)
             unknown = self._lesson.unknown_after(page.steps_begun)
             is_large = step.logs or unknown is not None
-            measured, begun_ms = page.measured, page.begun_ms
+            measured = page.measured
+            begun_ms = page.begun_ms
             return Slide(
                 title,
                 hint,
@@ -170,7 +176,8 @@ class SlideShow(Closing):
             self.is_finished |= leaves_last and self._state == "over" and bool(self._way_on)
             if leaves_last and self._state == "waiting":
                 self._add_page()
-                self._state, self._progress = "working", ""
+                self._state = "working"
+                self._progress = ""
                 self._changed.notify_all()
             page = self._pages[self._at]
             if step > 0 and self._at < len(self._pages) - 1 and page.left_ms is None:
@@ -187,7 +194,9 @@ class SlideShow(Closing):
     def go_to(self, number: int) -> None:
         """See `Slides.go_to`."""
         with self._changed:
-            self._goal, self._state, self._progress = number, "working", ""
+            self._goal = number
+            self._state = "working"
+            self._progress = ""
             self._lab.disturb()
             self._changed.notify_all()
 
@@ -293,10 +302,12 @@ class SlideShow(Closing):
             if self._goal is None and self._state != "closing":
                 self._state = "over"
             self._changed.wait_for(lambda: self._state != "over")
-            start, self._goal = self._goal, None
+            start = self._goal
+            self._goal = None
             if start is None or self._state == "closing":
                 return None
             step = self._lesson.step[min(start, len(self._lesson.step)) - 1]
-            self._pages, self._at = [_Page(start, step=step, steps_begun=start - 1)], 0
+            self._pages = [_Page(start, step=step, steps_begun=start - 1)]
+            self._at = 0
             self.error = None
             return start

@@ -49,7 +49,8 @@ def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz
     height = _ROW_PX * max(map(len, screens))
     outer = f'width="{width + 2 * _MARGIN_PX}" height="{height + _TITLE_PX + _MARGIN_PX}"'
     ink, paper = _colours(theme, "text")
-    count, step = len(screens), width + _MARGIN_PX
+    count = len(screens)
+    step = width + _MARGIN_PX
     motion = (
         f"@keyframes play {{ from {{ transform: translateX({(count - 1) * step}px) }} }}"
         " @media (prefers-reduced-motion: no-preference) {"
@@ -77,7 +78,8 @@ def _pieces(row: Row, theme: str) -> Iterator[str]:
     plain_ink, plain_paper = _colours(theme, "text")
     column = 0
     for raw, name in row:
-        text, style = printable(raw), style_of(theme, name)
+        text = printable(raw)
+        style = style_of(theme, name)
         ink, paper = _colours(theme, name)
         if paper != plain_paper:
             box = f'x="{column * _CELL_PX:g}" width="{cell_len(text) * _CELL_PX:g}" height="{_ROW_PX}"'
@@ -97,7 +99,8 @@ def _pieces(row: Row, theme: str) -> Iterator[str]:
 def _colours(theme: str, name: str) -> tuple[str, str]:
     """Return the colours of the text and of its background."""
     style = style_of(theme, name)
-    ink, paper = _hex(style.color, _MONO_INK), _hex(style.bgcolor, _MONO_PAPER)
+    ink = _hex(style.color, _MONO_INK)
+    paper = _hex(style.bgcolor, _MONO_PAPER)
     return (paper, ink) if style.reverse else (ink, paper)
 
 

@@ -19,7 +19,8 @@ from wal.common.quantities import refuse_thousands
 
 def sweep(deck: Deck, typed: str) -> None:
     """Start the sweep "nodes=3,5,7", or "stop". Ask first if it gives up durability or restarts the nodes."""
-    tuning, frame = deck.part(Tuning), deck.source.latest()
+    tuning = deck.part(Tuning)
+    frame = deck.source.latest()
     if not tuning.may_act() or frame is None:
         return
     if typed.strip() == "stop":

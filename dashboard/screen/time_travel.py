@@ -27,7 +27,8 @@ class TimeTravel:
         if not self._deck.view.speed:
             return False
         now = self._deck.clock_ms()
-        before, self._played_at_ms = self._played_at_ms, now
+        before = self._played_at_ms
+        self._played_at_ms = now
         if before is None:
             return False
         self._seek(self._deck.time.now_ms + int((now - before) * self._deck.view.speed))

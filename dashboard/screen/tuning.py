@@ -115,7 +115,8 @@ class Tuning:
             deck.say(f"power cut: {why}")
         elif (knobs := self._in_force()) is not None:
             count = "The load then counts" if knobs.load else "Start a load first (W) to count"
-            detail, frame = "The cut loses what they have not synced.", deck.source.latest()
+            detail = "The cut loses what they have not synced."
+            frame = deck.source.latest()
             if knobs.load or (frame is not None and takes_load(frame)):
                 detail += f" {count} the lost writes."
             deck.dialog = Question(

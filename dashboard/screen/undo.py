@@ -143,7 +143,8 @@ class UndoList:
         self._marks = [future for future in self._marks if not future.done()]
         told = [_marked(future) for future in marked]
         for other in [other for other in self._others if other.done()]:
-            name, error = self._others.pop(other), other.exception()
+            name = self._others.pop(other)
+            error = other.exception()
             if error:
                 self._taken.clear()  # the user may try again
             told.append(f"{name}: {error}" if error else other.result())
@@ -151,7 +152,8 @@ class UndoList:
 
     def _finished(self, work: _AtWork, now_ms: int, names: NodeNames, supervisor_pid: int) -> str:
         self._at_work.remove(work)
-        action, error = work.action, work.future.exception()
+        action = work.action
+        error = work.future.exception()
         result = None if error else work.future.result()
         nodes = result.nodes if result else work.step.nodes
         closed = replace(work.step, end_ms=now_ms, nodes=nodes)

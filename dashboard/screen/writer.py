@@ -88,7 +88,8 @@ class LiveWriter:
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
         """Send the write, and look for its entry in the leader's log until the answer is there."""
         finder = EntryFinder(cluster, cluster.frame(), key, value)
-        group, answered = finder.group, threading.Event()
+        group = finder.group
+        answered = threading.Event()
         future = self._connected(cluster).put_nowait(key, value)
 
         def note_answer(_: object) -> None:
@@ -96,7 +97,8 @@ class LiveWriter:
             answered.set()
 
         future.add_done_callback(note_answer)
-        looks_left, is_found = LAST_LOOKS, False
+        looks_left = LAST_LOOKS
+        is_found = False
         while looks_left and self._is_last(write):
             is_answered = answered.wait(LOOK_S)
             if is_answered:

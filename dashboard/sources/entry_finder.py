@@ -37,7 +37,8 @@ class EntryFinder:
         """Ask the nodes what is new. Raises `CommandError`."""
         query = msgspec.structs.asdict(self._query)
         queries = {node: query | {"start": start} for node, start in self._starts.items()}
-        answers, self.searched = ask_nodes(cluster, "put", queries), set()
+        answers = ask_nodes(cluster, "put", queries)
+        self.searched = set()
         for node, answer in msgspec.convert(answers, dict[int, PutAnswer]).items():
             settled = [x for x in self.copies.get(node, ()) if x.index < self._starts[node]]
             self.copies[node] = [*settled, *filter(self._is_new, answer.copies)]

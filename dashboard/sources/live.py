@@ -173,7 +173,8 @@ class LiveSource:
             return otherwise
 
     def _forget_recording(self) -> None:
-        recording, self._recording = self._recording, None
+        recording = self._recording
+        self._recording = None
         if recording is not None:
             recording.close()
 
@@ -215,8 +216,10 @@ class LiveSource:
         cluster_time.follow(self._run_dir)
         if self._looking_back is not None:
             self._looking_back.join()
-        self._past, self._older_events = deque(), ()
-        self._events, self._newest = first.events, (first,)
+        self._past = deque()
+        self._older_events = ()
+        self._events = first.events
+        self._newest = (first,)
         if self._back_ms:
             self._looking_back = threading.Thread(
                 target=self._look_back, args=(first,), name="past", daemon=True

@@ -55,7 +55,8 @@ class MapKeys:
             self._thread.join(0.2)
 
     def _run(self, node: int, prefix: str) -> None:
-        began, pause_s = time.monotonic(), EVERY_S
+        began = time.monotonic()
+        pause_s = EVERY_S
         try:
             items, has_more = self._read(NodeId(node), prefix.encode(errors="replace"))
         except (ClientError, RefusedError, CommandError, OSError) as error:
@@ -80,5 +81,6 @@ class MapKeys:
 
 def _listed(item: KeyValue) -> ListedKey:
     lease = item.lease if isinstance(item, Item) else 0
-    key, value = item.key[:SHOWN_BYTES_MAX], item.value[:SHOWN_BYTES_MAX]
+    key = item.key[:SHOWN_BYTES_MAX]
+    value = item.value[:SHOWN_BYTES_MAX]
     return ListedKey(key, value, len(item.value), item.mod_revision, lease)

@@ -67,7 +67,8 @@ class LiveMessages:
 
     def take(self, supervisor_pid: int, group: int = 0) -> Sequence[MessageRecord]:
         """Return the records in the order of time: the same object until something changes."""
-        self._asked_at, self._wanted = time.monotonic(), (supervisor_pid, group)
+        self._asked_at = time.monotonic()
+        self._wanted = (supervisor_pid, group)
         if self._thread.ident is None:
             self._thread.start()
         return self._records.get(supervisor_pid, ())
@@ -84,7 +85,8 @@ class LiveMessages:
                 self._stopping.wait(IDLE_S)
 
     def _follow(self) -> None:
-        feed, wanted = MessageFeed(self._run_dir), self._wanted
+        feed = MessageFeed(self._run_dir)
+        wanted = self._wanted
         kept: list[MessageRecord] = []
         try:
             while not self._stopping.is_set() and wanted == self._wanted:
@@ -120,10 +122,12 @@ class RecordedMessages:
         span = recording.span()
         if span is None or unix_ms in self._window:
             return self._records
-        back_ms, end_ms = FIRST_BACK_MS, unix_ms + AHEAD_MS
+        back_ms = FIRST_BACK_MS
+        end_ms = unix_ms + AHEAD_MS
         found = recording.messages(unix_ms - back_ms, end_ms)
         while len(found) < ENOUGH and unix_ms - back_ms > span[0] - FIRST_BACK_MS:
             found = merged(recording.messages(unix_ms - 2 * back_ms, unix_ms - back_ms), found)
             back_ms *= 2
-        self._window, self._records = range(unix_ms, min(end_ms, span[1] + 1)), found
+        self._window = range(unix_ms, min(end_ms, span[1] + 1))
+        self._records = found
         return found

@@ -67,17 +67,20 @@ class Microscope:
         limits = _limits(node, self._directory)
         if sought != self._sought:
             self._window = self._locate(sought, numbers) if sought else None
-            self._sought, is_held = sought, False
+            self._sought = sought
+            is_held = False
         window = self._window
         if window is None or not (is_held or window.is_placed):
             number = self._newest(numbers, limits.head)
             if window is None or window.number != number:
-                window, is_held = self._open(number), False
+                window = self._open(number)
+                is_held = False
         if window.number not in numbers:
             return self._sight(window, status, node, Tail("this segment has been released since"))
         with closing(OsFilesystem().open_read(self._path(window.number))) as file:
             if not window.is_unchanged(file):
-                window, is_held = self._open(window.number, window.found or 0), False
+                window = self._open(window.number, window.found or 0)
+                is_held = False
             if window.is_placed or not is_held:
                 window.advance(file, limits)
             return self._sight(window, status, node, _tail(window, file, limits, _reported(node)))
@@ -145,7 +148,8 @@ def _limits(node: NodeFrame | None, directory: str) -> Limits:
 
 def _tail(window: SegmentWindow, file: ReadFile, limits: Limits, wal: WalSnapshot | None) -> Tail:
     """Describe what follows the last listed frame."""
-    offset, end = window.stop.offset, window.end
+    offset = window.stop.offset
+    end = window.end
     content = file.pread(TAIL_BYTES, offset)
     stop = Stop()
     if next(read_frames(file, window.number, stop, start=offset, uid=window.uid), None):

@@ -33,7 +33,8 @@ class Queries:
         self._thread: threading.Thread | None = None
         self._newest: Answer | None = None
         self._due = 0.0
-        self._running, self._stop = "", threading.Event()
+        self._running = ""
+        self._stop = threading.Event()
 
     def answer(self, query: str) -> Answer | None:
         """Return the newest answer at once. Start the query if it is new, or due again.
@@ -46,7 +47,8 @@ class Queries:
         if (is_new or time.monotonic() >= self._due) and not (
             self._thread and self._thread.is_alive()
         ):
-            self._running, self._stop = query, threading.Event()
+            self._running = query
+            self._stop = threading.Event()
             self._thread = threading.Thread(
                 target=self._run, args=(query,), name="sql", daemon=True
             )
@@ -63,7 +65,8 @@ class Queries:
 
     def _run(self, query: str) -> None:
         try:
-            warehouse, began = self._connected(query), time.monotonic()
+            warehouse = self._connected(query)
+            began = time.monotonic()
             columns, rows = first_rows(warehouse, query, ROWS_MAX, self._stop)
             self._newest = Answer(
                 query,

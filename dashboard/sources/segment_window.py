@@ -40,7 +40,9 @@ class Limits(NamedTuple):
 
 def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple[int, Action]]:
     """Return the entries of a frame that a user seeks."""
-    header, frame, key = sight.header, sight.frame, sought.key
+    header = sight.header
+    frame = sight.frame
+    key = sought.key
     if header is None or frame is None or header.kind is not Kind.BATCH:
         return []
     if key is None:
@@ -126,7 +128,8 @@ class SegmentWindow:
 
     def _add(self, sights: Iterable[Sight], file: ReadFile, head: int | None) -> bool:
         """Take frames. Return False if it ends before their end."""
-        added, is_complete = deque[Sight](maxlen=FRAMES_KEPT), True
+        added = deque[Sight](maxlen=FRAMES_KEPT)
+        is_complete = True
         listed = self._frames[-1].decoded.sight.position if self._frames else -1
         for sight in (sight for sight in sights if sight.position > listed):
             if not self._room_after or (head is not None and sight.position >= head):
@@ -164,6 +167,7 @@ class SegmentWindow:
         else:
             entries = self.outline.decode(sight, ENTRIES_KEPT)
         actions = [(index, Action.plain(x.kind, x.text(shown))) for index, x in entries]
-        head, body = sight.frame.head, sight.frame.body
+        head = sight.frame.head
+        body = sight.frame.body
         content = bytes(head) + bytes(body[: CONTENT_BYTES - len(head)])
         return FrameSight(Decoded(sight._replace(frame=None), actions), content)

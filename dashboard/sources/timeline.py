@@ -101,7 +101,9 @@ class Timeline:
         if still is None:
             self.seek(unix_ms)
         else:
-            self._still, self.frame, self.cursor_ms = still, still.frame, still.frame.unix_ms
+            self._still = still
+            self.frame = still.frame
+            self.cursor_ms = still.frame.unix_ms
 
     @property
     def now_ms(self) -> int:
@@ -148,7 +150,9 @@ class Timeline:
         """Begin with empty charts. A paused display keeps its picture."""
         if self.cursor_ms is not None and self.frame is not None and self._still is None:
             self._still = Still(self.frame, self._history, self._events)
-        self._history, self._marks, self._newest = History(), [], None
+        self._history = History()
+        self._marks = []
+        self._newest = None
 
     def to_newest(self) -> None:
         """Follow a running cluster again."""
@@ -198,7 +202,8 @@ class Timeline:
         span = self.source.span()
         if span is None:
             return None
-        now_ms, frame_at = self.now_ms, cache(self.source.at)
+        now_ms = self.now_ms
+        frame_at = cache(self.source.at)
         first, last = (now_ms - LATE_MS, span[1]) if step > 0 else (span[0], now_ms)
         moments = (
             self._shown_at(event, frame_at)

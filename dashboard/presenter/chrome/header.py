@@ -89,7 +89,8 @@ def mode_span(picture: Picture, view: View) -> Span:
 
 
 def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> list[Span]:
-    states, late = tally(frame), len(frame.late(view.group))
+    states = tally(frame)
+    late = len(frame.late(view.group))
     counts = f"{states.up} up" if states.up or not late else ""
     stopped = sum(bool(x.process.planned) and not x.process.state.alive for x in frame.nodes)
     for number, word in (
@@ -159,7 +160,8 @@ def _silent_ms(picture: Picture) -> int:
 
 def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     """Say how many more faults the group survives."""
-    needed, present = frame.quorum(group), len(frame.present(group))
+    needed = frame.quorum(group)
+    present = len(frame.present(group))
     voters = len(frame.deciding(group))
     margin = present - needed
     if margin < 0 and not frame.lacks_quorum(group):

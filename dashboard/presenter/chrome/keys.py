@@ -53,7 +53,8 @@ def _rows(sections: Help, width: int) -> list[Row]:
         return _columns(sections, width, 1 if words else width // _KEYS_COLUMN)
     if (rest := width - _WORDS_COLUMN) < _KEYS_COLUMN_MIN:
         return _columns(sections, width, 1)
-    left, right = _columns(words, _WORDS_COLUMN, 1), _columns(keys, rest, rest // _KEYS_COLUMN)
+    left = _columns(words, _WORDS_COLUMN, 1)
+    right = _columns(keys, rest, rest // _KEYS_COLUMN)
     return [(*fit(a, _WORDS_COLUMN), *b) for a, b in zip_longest(left, right, fillvalue=())]
 
 

@@ -20,7 +20,8 @@ _NODE_WIDTH: Final = 5
 
 def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the table in a box of exactly `size`. The selected group is always visible."""
-    frame, inner = picture.frame, size.width - 2
+    frame = picture.frame
+    inner = size.width - 2
     title: list[Span] = [("Raft groups", "title")]
     if frame is None:
         return box(title, [], *size)
@@ -66,7 +67,8 @@ def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) 
     """Return a group's figures, and the role that each of `nodes` has in it."""
     if not _is_reported(frame, group):
         return [str(group), *[UNKNOWN] * 6, ("no report", "dim"), *[UNKNOWN] * len(nodes)]
-    leader, present = frame.leader(group), len(frame.present(group))
+    leader = frame.leader(group)
+    present = len(frame.present(group))
     state = None if leader is None else frame.node(leader).group(group)
     has_quorum = not frame.lacks_quorum(group)
     voters = f"{present}/{len(frame.deciding(group))}", "text" if has_quorum else "cut"
@@ -75,7 +77,8 @@ def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) 
     commit = count(commit_index(frame, group))
     word: Span = ("NO LEADER" if has_quorum else "NO QUORUM", "bad")
     if frame.is_leader_unknown(group):
-        word, voters = ("late", "stale"), (UNKNOWN, "dim")
+        word = ("late", "stale")
+        voters = (UNKNOWN, "dim")
     if leader is None or state is None:
         return [str(group), UNKNOWN, UNKNOWN, commit, UNKNOWN, UNKNOWN, voters, word, *signs]
     if has_quorum:

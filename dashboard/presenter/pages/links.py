@@ -113,7 +113,8 @@ def _notes(frame: ClusterFrame) -> list[str]:
 
 def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the matrix above both directions of the selected link, in exactly `size`."""
-    frame, ends = picture.frame, (view.selected, view.peer)
+    frame = picture.frame
+    ends = (view.selected, view.peer)
     known = [part.node for part in listed(frame)] if frame else []
     if frame is None or view.selected not in known:
         return box([("Links", "title")], [], *size)
@@ -130,7 +131,8 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     lower = max(DIRECTION_ROWS, *(len(side) + 2 for side in sides))
     upper = size.height - lower
     matrix = _matrix(frame, view, ends, Size(size.width, upper)) if upper > 3 else ()
-    roles, boxes = standings(frame, view.group), []
+    roles = standings(frame, view.group)
+    boxes = []
     for (here, there), side, width in zip(pairs, sides, widths, strict=True):
         title: list[Span] = [(f"How {frame.names(here)} hears {frame.names(there)}  ", "title")]
         title.append((f"{frame.names(here)} {roles[here].title}", roles[here].style))
@@ -140,7 +142,8 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) -> tuple[Row, ...]:
     """Draw all links, and mark both directions of the one between `ends`."""
-    nodes, inner = listed(frame), size.width - 2
+    nodes = listed(frame)
+    inner = size.width - 2
     cell = max(2, min(PAGE_CELL, (inner - 5) // len(nodes)))
     label = frame.names if cell > 3 else frame.names.digit
     head = "    " + "".join(str(label(part.node)).rjust(cell) for part in nodes)
@@ -175,7 +178,8 @@ def _in_words(frame: ClusterFrame, peer: int, cell: str) -> str:
 def _direction(
     frame: ClusterFrame, here: int, there: int, group: int
 ) -> list[tuple[str, Span | str]]:
-    link, part = link_of(frame, here, there), frame.node(here)
+    link = link_of(frame, here, there)
+    part = frame.node(here)
     faults = [("fault", (str(one), "warn")) for one in frame.faults if (there, here) in one.links]
     if link is None:
         why = "does not report now" if not part.fresh else "reports no links"

@@ -44,7 +44,8 @@ def map_page(
     picture: Picture, view: View, size: Size, listing: Listing | None = None
 ) -> tuple[Row, ...]:
     """Return two boxes of exactly `size`. Without a `listing`, this dashboard may not read keys."""
-    frame, inner = picture.frame, size.width - 2
+    frame = picture.frame
+    inner = size.width - 2
     if frame is None:
         return box([("Keys", "title")], [], *size)
     if frame.kind.lacks("keys"):
@@ -79,7 +80,8 @@ def _why_none(
     picture: Picture, frame: ClusterFrame, view: View, listing: Listing | None, width: int
 ) -> list[Row]:
     """Say why the keys are not known; empty if they are."""
-    name, wanted = frame.names(view.selected), (view.selected, view.prefix)
+    name = frame.names(view.selected)
+    wanted = (view.selected, view.prefix)
     is_wanted = listing is not None and (listing.node, listing.prefix) == wanted
     is_recent = listing is not None and -FRAME_MS <= picture.now_ms - listing.unix_ms <= RECENT_MS
     if view.mode == "replay":
@@ -148,7 +150,8 @@ def _value(one: ListedKey) -> Span:
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
-    parts, roles = nodes_shown(frame, view, size.height - 3), standings(frame, view.group)
+    parts = nodes_shown(frame, view, size.height - 3)
+    roles = standings(frame, view.group)
     engine = next((own.engine for part in frame.nodes if (own := _reported_map(part))), UNKNOWN)
     titles = ["keys", "size", "revision", "watches", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]

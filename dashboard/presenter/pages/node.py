@@ -68,7 +68,8 @@ def node_page(
         node_files = NodeFiles(part.node)
     if frame.kind.child:
         node_files = replace(node_files, threads=())  # they are the host's
-    inner, room = size.width - 2, size.height - 2
+    inner = size.width - 2
+    room = size.height - 2
     crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
     rows = _output("Why it crashed", crash, inner, "cut")
     rows += _columns(cells.seen_by_node(picture, frame, view)[part.node], node_files, inner)
@@ -82,7 +83,9 @@ def node_page(
 
 def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     """Arrange the sections. Each keeps its column when another one appears."""
-    frame, view, part = seen.frame, seen.view, seen.part
+    frame = seen.frame
+    view = seen.view
+    part = seen.part
     number = 1 + (inner >= TWO_COLUMNS) + (inner >= THREE_COLUMNS)
     width = inner // number
     raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
@@ -121,7 +124,8 @@ def _output(title: str, lines: Sequence[str], width: int, style: str) -> list[Ro
 
 
 def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
-    process, snapshot = part.process, part.snapshot
+    process = part.process
+    snapshot = part.snapshot
     why = ending(process)
     since = duration(frame.unix_ms - process.since_unix_ms)
     whose = "by a command" if process.cause == "user" else "by itself"
@@ -155,7 +159,8 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
     if frame.kind.is_polled:
         return _of_server(part, frame.around(part.node))
-    state, names = part.last_group(group), frame.names
+    state = part.last_group(group)
+    names = frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
     role = "candidate (pre-vote)" if state.role == "pre_candidate" else state.role
@@ -226,7 +231,9 @@ def _way_back(part: NodeFrame, width: int) -> list[Row]:
 
 def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:
     """Leave out what no server of its kind reports."""
-    state, server, leader = part.last_group(), part.server, part.figure("leader")
+    state = part.last_group()
+    server = part.server
+    leader = part.figure("leader")
     figures = {
         "term": ("term", count(part.figure("term"))),
         "leader": ("leader", frame.names(leader) if leader else UNKNOWN),
@@ -267,7 +274,8 @@ def _disk(seen: cells.Seen) -> Values:
 
 def _wal(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
-    frame, part = seen.frame, seen.part
+    frame = seen.frame
+    part = seen.part
     if frame.kind.is_polled:
         if not reports_wal(frame.around(part.node)):
             return []
@@ -290,7 +298,8 @@ def _wal(seen: cells.Seen) -> Values:
     if part.snapshot is None:
         last = [(label, (text, "stale")) for label, text in stored]
         return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
-    age, (p50_ns, p99_ns) = "text" if seen.syncs else "dim", part.fsync_times_ns or (0, 0)
+    age = "text" if seen.syncs else "dim"
+    (p50_ns, p99_ns) = part.fsync_times_ns or (0, 0)
     records = part.snapshot.dlog or DlogSnapshot()
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),

@@ -21,7 +21,8 @@ def node_panes(
     rows: tuple[Row, ...] = (fit([path, *(span for pane in panes for span in pane)], size.width),)
     rest = Size(size.width, size.height - 1)
     if rest.height < 2:
-        rows, rest = (), size
+        rows = ()
+        rest = size
     if view.pane == "overview":
         return rows + overview_rows(picture, view, rest)
     table = table_height(picture, size.width)

@@ -34,7 +34,8 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
     rounds = {name: dict(enumerate(own.get(nodes, ()), 1)) for name, own in turns.items()}
     by_round = Chart("MB/s BY ROUND" + (f", {counted(nodes, 'node')}" if nodes else ""), rounds)
     table = _table(by_nodes)
-    left, height = size.width * 3 // 5, size.height - len(table) - 2
+    left = size.width * 3 // 5
+    height = size.height - len(table) - 2
     charts = _drawn(by_nodes, Size(left, height)), _drawn(by_round, Size(size.width - left, height))
     title = f" SMR vs WAL, entries of {size_text(value_bytes)} "
     keys = " ".join(f" {n} {size_text(case.value_bytes)}" for n, case in enumerate(CASES, 1))

@@ -59,7 +59,8 @@ def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_
 
 def _equally_wide(texts: Sequence[str], *, right: bool = False) -> list[str]:
     """Pad texts to the same number of cells, of which a character such as 日 takes two."""
-    width, pad = max(map(cells, texts)), str.rjust if right else str.ljust
+    width = max(map(cells, texts))
+    pad = str.rjust if right else str.ljust
     return [pad(text, len(text) + width - cells(text)) for text in texts]
 
 
@@ -70,7 +71,8 @@ def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
     sizes = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
     sizes = [size if math.isfinite(size) else 0.0 for size in sizes]
     padded = _equally_wide(lines)
-    room, most = max(10, width - cells(padded[0]) - 2), max(sizes, default=0.0)
+    room = max(10, width - cells(padded[0]) - 2)
+    most = max(sizes, default=0.0)
     for at, size in enumerate(sizes, 1):
         if size > 0:
             whole, rest = divmod(round(8 * room * size / most), 8)
@@ -81,7 +83,9 @@ def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
 def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     """Return a box of exactly `size`: the query, and its newest result."""
     inner = max(3, size.width - 2)
-    rows, words, hidden = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, 1)], "", 0
+    rows = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, 1)]
+    words = ""
+    hidden = 0
     rows.append((("─" * inner, "frame"),))
     if view.mode == "replay":
         rows += advice("A recording cannot be queried. A running cluster can:", inner, *_TELEMETRY)

@@ -77,7 +77,8 @@ class WalSight:
 
     def chosen(self, back: int) -> int:
         """Return the place in `frames` that is some frames before the sought one, or else before the newest."""
-        positions, last = [x.decoded.sight.position for x in self.frames], len(self.frames) - 1
+        positions = [x.decoded.sight.position for x in self.frames]
+        last = len(self.frames) - 1
         origin = positions.index(self.found) if self.found in positions else last
         return max(0, min(last, origin - back))
 
@@ -111,7 +112,8 @@ def microscope_page(
     if sight.problem:
         return box(title, [fit([(f" {sight.problem}", "warn")], size.width - 2)], *size)
     title.append((f"  {sight.segment}  {sight.frames_total:,} frames", "text"))
-    inner, chosen = size.width - 2, sight.chosen(view.scroll)
+    inner = size.width - 2
+    chosen = sight.chosen(view.scroll)
     rows = [*_batching_rows(picture, view, inner), *_summary(sight, inner)]
     rows += _frame_list(sight, chosen, Size(inner, max(4, (size.height - 7) * 2 // 3)))
     rows += _bytes(sight, chosen, Size(inner, size.height - 2 - len(rows)))
@@ -175,7 +177,8 @@ def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
 
 
 def _durability(wal: WalSnapshot) -> Span:
-    head, durable = wal.head_position, wal.durable_position
+    head = wal.head_position
+    durable = wal.durable_position
     if head > durable:
         is_counted = number_of_position(head) == number_of_position(durable)
         amount = f"{head - durable:,} bytes" if is_counted else "the end is"
@@ -187,13 +190,13 @@ def _durability(wal: WalSnapshot) -> Span:
 
 def _summary(sight: WalSight, inner: int) -> list[Row]:
     if (wal := sight.reported) is None:
-        label, end, state = (
-            "end of frames",
-            sight.end,
-            ("the node does not report", "dim"),
-        )
+        label = "end of frames"
+        end = sight.end
+        state = ("the node does not report", "dim")
     else:
-        label, end, state = "written up to", wal.head_position, _durability(wal)
+        label = "written up to"
+        end = wal.head_position
+        state = _durability(wal)
     if sight.damage is not None:
         state = f"DAMAGED at {position_text(sight.damage.position)}", "bad"
     elif sight.tail.is_bad and wal is not None:

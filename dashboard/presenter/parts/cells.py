@@ -108,7 +108,8 @@ class Seen(NamedTuple):
 
 def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
     """Gather what the cells of each node need."""
-    standing, found = standings(frame, view.group), {}
+    standing = standings(frame, view.group)
+    found = {}
     noted = columns.role_notes(frame, view.group, standing)
     commits = {
         part.node: commit
@@ -119,7 +120,8 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
     late = frame.late(view.group)
     charted = {part.node for part in frame.serving().nodes}  # the history has only their commits
     for part in frame.nodes:
-        state, late_ms = columns.proven_state(frame, part, view.group), frame.late_ms(part)
+        state = columns.proven_state(frame, part, view.group)
+        late_ms = frame.late_ms(part)
         index = part.figure("commit", view.group) if part.node in charted else None
         index = None if part.node in late else index
         committed = commits[part.node]
@@ -291,9 +293,11 @@ def fsyncs(seen: Seen) -> Span:
 
 def per_fsync(seen: Seen) -> Span:
     """Of the last second; or dim, of the last second that had an fsync."""
-    value, style = columns.PER_FSYNC.of(seen.reading), "strong"
+    value = columns.PER_FSYNC.of(seen.reading)
+    style = "strong"
     if value is None and seen.rates and (last := seen.picture.history.at(seen.picture.now_ms)):
-        value, style = last.entries_per_fsync(seen.part.node), "dim"
+        value = last.entries_per_fsync(seen.part.node)
+        style = "dim"
     return (decimal(value, 1) if value is None or value < 99.95 else scaled(value, 6)), style
 
 
@@ -343,7 +347,8 @@ def rss(seen: Seen) -> Span:
 
 def timer(seen: Seen) -> Span:
     """The remaining time: a bar relative to the election timeout, or the state of a leader."""
-    state, share = seen.state, seen.part.timer_share(seen.view.group)
+    state = seen.state
+    share = seen.part.timer_share(seen.view.group)
     if state is None or not seen.part.fresh:
         return UNKNOWN, "dim"
     if state.quiescent:
@@ -372,7 +377,8 @@ def clock(seen: Seen) -> Span:
 
 def process(seen: Seen) -> Span:
     """From the kernel: the process id, or what ended the process."""
-    part, process = seen.part, seen.part.process
+    part = seen.part
+    process = seen.part.process
     if process.state in PROCESSES:
         return ending(process) or UNKNOWN, process_standing(process).style
     pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none

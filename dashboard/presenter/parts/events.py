@@ -65,7 +65,8 @@ def filtered(events: Sequence[Event], words: str) -> list[Event]:
 
 def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the newest events up to the cursor, or those around the selected one, in exactly `size`."""
-    inner, room = size.width - 2, max(0, size.height - 2)
+    inner = size.width - 2
+    room = max(0, size.height - 2)
     events = filtered(picture.events, view.filter)
     title: list[Span] = [("Events", "title")]
     if view.filter:
@@ -138,7 +139,8 @@ def _fitted(
     for event in (x for x in newest_first if x not in shown):
         if len(rows := draw(event)) > spare:
             break
-        shown[event], spare = rows, spare - len(rows)
+        shown[event] = rows
+        spare = spare - len(rows)
     in_order = sorted(shown, key=newest_first.index, reverse=True)
     return [row for event in in_order for row in shown[event]], len(shown)
 
@@ -203,7 +205,8 @@ def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tupl
             more = [highlighted(fit(row, size.width)) for row in more]
             head = more[0]
             more[0] = (("▸", "cursor selected"), (head[0][0][1:], head[0][1]), *head[1:])
-            begin, end = len(rows), len(rows) + len(more)
+            begin = len(rows)
+            end = len(rows) + len(more)
         rows += more
     first = min(begin, max(end - size.height, first_shown(begin, len(rows), size.height)))
     note = f"{place + 1} of {len(events)} · enter: go there · esc"

@@ -59,7 +59,8 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         where = f" in the part {frame.serving().parts[0].name}" if frame.parts[1:] else ""
         words = f" – {frame.kind.words.no_log}{where}"
         return box(title, [((words, "dim"),)], size.width, size.height)
-    inner, room = size.width - 2, size.height - 2
+    inner = size.width - 2
+    room = size.height - 2
     begins = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
     if inner - NAME_CELLS - max(map(len, begins.values()), default=0) <= CELLS_MIN + 1:
         begins = {}
@@ -68,7 +69,8 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     nodes = nodes_shown(frame, view, room)
     title.append((_legend(frame, nodes, scale, size.width - _TITLE_CELLS), "dim"))
     rows = [_ruler(scale, inner)] if room > len(nodes) else []
-    leader, standing = frame.leader(view.group), standings(frame, view.group)
+    leader = frame.leader(view.group)
+    standing = standings(frame, view.group)
     leading = None if leader is None else frame.node(leader).group(view.group)
     for part in nodes:
         sign, _, style = standing[part.node]
@@ -136,7 +138,8 @@ def _next_step(step: int) -> int:
 
 
 def _ruler(scale: _Scale, inner: int) -> Row:
-    left, right = count(scale.first), count(scale.last_of(scale.cells - 1))
+    left = count(scale.first)
+    right = count(scale.last_of(scale.cells - 1))
     line = left.ljust(scale.cells - len(right)) + right
     if scale.cells <= 24:
         line = f"{left} … {right}"

@@ -134,7 +134,8 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     for start in range(0, len(frame.nodes), per_row):
         spans: list[Span] = []
         for part in listed(frame)[start : start + per_row]:
-            words, style = _brief(seen[part.node], cell), seen[part.node].standing.style
+            words = _brief(seen[part.node], cell)
+            style = seen[part.node].standing.style
             text: Row = ((clip(words, cell - 1).ljust(cell - 1), style),)
             spans += [*highlighted(text, when=part.node == view.selected), (" ", "text")]
         rows.append(fit(spans, size.width))
@@ -144,7 +145,8 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def _brief(seen: Seen, cell: int) -> str:
     """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
-    sign, word = seen.standing.sign, seen.standing.note or seen.standing.role
+    sign = seen.standing.sign
+    word = seen.standing.note or seen.standing.role
     share = seen.part.timer_share(seen.view.group) if is_slow(seen.frame) else None
     bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
     if cell >= WORD_CELLS:

@@ -44,7 +44,8 @@ def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[
 
 def note_gaps(line: list[Span], samples: Sequence[Sample], picture: Picture) -> None:
     """Write "no data", or dots, where the cluster ran but nothing is known, so that nobody reads the gap as idle time."""
-    began_ms, start = (picture.frame and picture.frame.started_unix_ms) or picture.oldest_ms, 0
+    began_ms = (picture.frame and picture.frame.started_unix_ms) or picture.oldest_ms
+    start = 0
     for is_gap, run in groupby(not x.members and x.unix_ms > began_ms for x in samples):
         length = len(list(run))
         if is_gap:

@@ -27,7 +27,8 @@ def _move(deck: Deck, step: int) -> None:
 
 
 def _turn(deck: Deck, direction: int) -> None:
-    control, wanted = selected(deck.frame, deck.view), deck.view.lab.control
+    control = selected(deck.frame, deck.view)
+    wanted = deck.view.lab.control
     if wanted != control and wanted in KNOBS and KNOBS[wanted].part == "hardware":
         deck.say("that knob is gone with its hardware; to get it back, type :hardware")
     elif control != POWER:
@@ -47,13 +48,17 @@ def _chart(deck: Deck, figure: int | None) -> None:
 
 def _chart_next(deck: Deck) -> None:
     """Under a load of records, the disks come between the last figure and the first."""
-    frame, view, changes = deck.frame, deck.view, changes_of(deck.time.events_around[0])
+    frame = deck.frame
+    view = deck.view
+    changes = changes_of(deck.time.events_around[0])
     places: tuple[int | None, ...] = listed(frame, changes)
     shown: int | None = charted(view.lab.figure, changes)
     if frame and frame.sweep:
-        places, shown = measured_figures(frame.sweep), swept_figure(frame.sweep, view)
+        places = measured_figures(frame.sweep)
+        shown = swept_figure(frame.sweep, view)
     elif frame and frame.knobs and frame.knobs.writes_records:
-        places, shown = (*places, None), view.lab.figure
+        places = (*places, None)
+        shown = view.lab.figure
     _chart(deck, places[(places.index(shown) + 1) % len(places) if shown in places else 0])
 
 

@@ -58,15 +58,19 @@ class Messages:
     @property
     def traffic(self) -> Traffic:
         """What the page shows. Only an open page asks the source, and so makes the nodes record appends."""
-        frame, view, now_ms = self._deck.frame, self._deck.view, self._deck.time.now_ms
+        frame = self._deck.frame
+        view = self._deck.view
+        now_ms = self._deck.time.now_ms
         if frame is None or view.page not in ("messages", "ring"):
             return Traffic()
         present = () if view.mode == "replay" else self._deck.source.messages(group=view.group)
         if view.mode == "live":
-            self._known, self._known_at = present, None
+            self._known = present
+            self._known_at = None
         elif self._known_at != (now_ms, view.group):
             past = as_of(self._deck.time.messages(view.group), now_ms)
-            self._known, self._known_at = newest(past, view.group), (now_ms, view.group)
+            self._known = newest(past, view.group)
+            self._known_at = (now_ms, view.group)
         write = self._followed
         events, _ = self._deck.time.events_around
         origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
@@ -78,7 +82,9 @@ class Messages:
     @property
     def stage_frame(self) -> ClusterFrame | None:
         """An earlier frame that the whole screen shows while the ring is open; None for the present one."""
-        frame, view, now_ms = self._deck.frame, self._deck.view, self._deck.time.now_ms
+        frame = self._deck.frame
+        view = self._deck.view
+        now_ms = self._deck.time.now_ms
         if frame is None or view.page != "ring" or view.mode != "live":
             return None
         if wants_traffic(frame):
@@ -109,7 +115,9 @@ class Messages:
             self._runner.writer.forget()
 
     def _make_traffic(self) -> Traffic:
-        records, view, frame = self._known, self._deck.view, self._deck.frame
+        records = self._known
+        view = self._deck.view
+        frame = self._deck.frame
         assert frame is not None
         marked: frozenset[int] = frozenset()
         words = ""
@@ -155,13 +163,15 @@ class Messages:
 
     def chosen_line(self) -> Line | None:
         """Return the selected line, if it is still shown."""
-        lines, chosen = self.traffic.lines, self._deck.view.messages.chosen
+        lines = self.traffic.lines
+        chosen = self._deck.view.messages.chosen
         place = None if chosen is None else place_of(lines, chosen)
         return None if place is None else lines[place]
 
     def move(self, step: int) -> None:
         """Select another line. Below the last one, the page follows the newest messages again."""
-        lines, chosen = self.traffic.lines, self._deck.view.messages.chosen
+        lines = self.traffic.lines
+        chosen = self._deck.view.messages.chosen
         place = None if chosen is None else place_of(lines, chosen)
         if place is None:
             place = len(lines) - 1 if step > 0 else len(lines) + step
@@ -184,7 +194,8 @@ class Messages:
 
     def unfold(self) -> None:
         """Give each message of the selected line its own line, or fold them again."""
-        line, messages = self.chosen_line(), self._deck.view.messages
+        line = self.chosen_line()
+        messages = self._deck.view.messages
         if line is None:
             self._deck.say("select a line first, with ↑ and ↓")
             return

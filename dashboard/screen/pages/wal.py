@@ -22,8 +22,10 @@ def _reader(data_dir: Path) -> FileReader:
 
     def job(deck: Deck) -> Callable[[], Beside]:
         _go_to_write(deck)
-        view, status = deck.view, deck.frame
-        microscope, is_held = microscope_of(view.selected), view.scroll != 0
+        view = deck.view
+        status = deck.frame
+        microscope = microscope_of(view.selected)
+        is_held = view.scroll != 0
         return lambda: Beside(sight=microscope.look(status, view.sought, is_held=is_held))
 
     return FileReader(job)
@@ -52,7 +54,8 @@ def _ask_place(deck: Deck) -> None:
 
 
 def _seek(deck: Deck, typed: str) -> None:
-    sought, group = None, deck.view.group
+    sought = None
+    group = deck.view.group
     if re.fullmatch(r"[0-9][0-9,]{0,24}", typed):
         sought = Sought(group, int(typed.replace(",", "")))
     elif typed:

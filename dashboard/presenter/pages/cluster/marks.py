@@ -27,9 +27,11 @@ def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dic
     for cell, event in recent_events(picture, cells, step_ms):
         if event.kind in _WORDS and event.group in (None, group):
             found.setdefault((cell, event.kind), []).append(event)
-    marks, free = {}, cells
+    marks = {}
+    free = cells
     for (cell, kind), events in found.items():
-        mark, nodes = events[0], len({event.node for event in events})
+        mark = events[0]
+        nodes = len({event.node for event in events})
         if kind not in _OWN_TEXT and nodes > 1:
             mark = replace(mark, node=None, text=f"{nodes} nodes {_WORDS[kind]}")
         if (free := min(cell, free - 1)) >= 0:

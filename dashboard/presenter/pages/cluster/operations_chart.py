@@ -14,7 +14,8 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
     title = _title(clients, is_current=not picture.problem)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
-    cells, bars = size.width - NAME_CELLS - 3, size.height - 3
+    cells = size.width - NAME_CELLS - 3
+    bars = size.height - 3
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     past = [x.clients and x.clients.all for x in samples]

@@ -52,7 +52,8 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         table = min(table_height(picture, size.width), size.height - EVENTS_BELOW_CHART)
         events = news_rows(picture, view, Size(size.width, size.height - table))
         return table_of_nodes(picture, view, Size(size.width, table)) + events
-    (width, height), nodes = size, len(frame.nodes)
+    (width, height) = size
+    nodes = len(frame.nodes)
     seen = seen_by_node(picture, frame, view)
     notes = len(_fault_rows(picture, view, seen.values(), 0, width))
     spare = height - (nodes + 1 + notes) - EVENTS_MIN

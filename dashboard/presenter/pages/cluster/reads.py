@@ -48,7 +48,8 @@ def with_reads(
 ) -> list[Span]:
     """Stack the reads on one line of the bars of writes. A cell has the colour of its larger part."""
     stacked = list(signs)
-    floor, ceiling = top * (line - 1) / height, top * line / height
+    floor = top * (line - 1) / height
+    ceiling = top * line / height
     for cell, sample in enumerate(samples):
         if sample.figures.reads_per_s:
             total = operations_per_s(sample)

@@ -84,7 +84,8 @@ def width_min(frame: ClusterFrame) -> int:
 
 def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
     """Return the columns of which these nodes have the figures."""
-    is_plain, shown = not has_traffic(frame), dict(_OF_CLIENTS) if frame.clients else {}
+    is_plain = not has_traffic(frame)
+    shown = dict(_OF_CLIENTS) if frame.clients else {}
     if is_plain and frame.kind.reports_replies and not has_roles(frame):
         shown[columns.REPLIES] = sum(_PROGRESS.values())
     elif (is_plain and not frame.has_watched_disks) or columns.commit_index(
@@ -103,7 +104,8 @@ def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
 
 
 def _plan(frame: ClusterFrame, group: int, width: int) -> _Plan:
-    shown, timer = _figures(frame, group), _timer_cells(frame)
+    shown = _figures(frame, group)
+    timer = _timer_cells(frame)
     room = width - 1 - NAME_CELLS - ROLE_CELLS - _part_cells(frame) - timer
     for column in _SPARE:
         if sum(shown.values()) > room:
@@ -141,7 +143,9 @@ def _timer_cells(frame: ClusterFrame) -> int:
 
 def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[Row, ...]:
     """Return the titles, and `height` rows for each node. The last of them has its figures."""
-    picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
+    picture = nodes[0].picture
+    frame = nodes[0].frame
+    view = nodes[0].view
     plan = _plan(frame, view.group, width)
     past = plan.past
     step_ms = min(STEP_MS, WINDOW_MS // max(1, past))
@@ -168,13 +172,15 @@ def _figures_and_past(seen: Seen, plan: _Plan, lane: list[Span]) -> list[Span]:
     """A returning node shows its phase in the place of its past, and if that is narrow, also of its rates."""
     spans = [_cell(seen, x, wide) for x, wide in plan.shown.items() if x in _LASTING]
     rates = {column: wide for column, wide in plan.shown.items() if column not in _LASTING}
-    wide, way = sum(rates.values()), seen.part.returning
+    wide = sum(rates.values())
+    way = seen.part.returning
     if columns.votes_note(seen.reading) or (seen.lag_text and seen.frame.emulation):
         way = None
     way = way and with_awaited(seen.frame, way)
     past = [("  ", "text"), *lane] if plan.past else []
     if way and plan.past >= RETURN_CELLS:
-        past, way = _way_back(way, plan.past + 2), None
+        past = _way_back(way, plan.past + 2)
+        way = None
     if way and not plan.timer:
         return [*spans, *_way_back(way, wide + plan.past + 2 * bool(plan.past))]
     own = _way_back(way, wide) if way else _rates(seen, rates)
@@ -184,7 +190,8 @@ def _figures_and_past(seen: Seen, plan: _Plan, lane: list[Span]) -> list[Span]:
 
 def _identity(seen: Seen) -> Row:
     """Return the cursor, the name, and the role with its note."""
-    (words, style), note = cells.noted_role(seen), cells.note(seen)
+    (words, style) = cells.noted_role(seen)
+    note = cells.note(seen)
     if note == "catching up" or (seen.part.process.planned and style != "leader"):
         style = "starting block"
     elif note == "cut off":
@@ -199,7 +206,8 @@ def _identity(seen: Seen) -> Row:
         style = "alarm"
     has_fault = any(x.nodes == (seen.part.node,) for x in seen.frame.faults)
     if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
-        words, style = f"{words} !", "warn" if style == "follower" else style
+        words = f"{words} !"
+        style = "warn" if style == "follower" else style
     is_chosen = seen.part.node == seen.view.selected
     wide = _part_cells(seen.frame)
     place = _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if wide else ""
@@ -212,7 +220,8 @@ def _identity(seen: Seen) -> Row:
 
 
 def _way_back(way: CatchUp, room: int) -> list[Span]:
-    text, bar = f"  {progress_text(way, room - 2)}", min(RETURN_CELLS, room - RETURN_CELLS - 3)
+    text = f"  {progress_text(way, room - 2)}"
+    bar = min(RETURN_CELLS, room - RETURN_CELLS - 3)
     if way.share is None or bar < BAR_CELLS_MIN:
         return [(text, "starting")]
     return [(text.ljust(RETURN_CELLS + 2), "starting"), *meter(way.share, bar, "starting")]
@@ -220,13 +229,15 @@ def _way_back(way: CatchUp, room: int) -> list[Span]:
 
 def _rates(seen: Seen, shown: Mapping[Column, int]) -> list[Span]:
     """A node that is down writes nothing, and a candidate gets no entries. They say what they wait for."""
-    process, room = seen.part.process, sum(shown.values())
+    process = seen.part.process
+    room = sum(shown.values())
     if process.state in PROCESSES and process.planned:
         return [(f"  {process.planned}", "starting")]
     if process.state in PROCESSES:
         state = "frozen" if process.state is ProcessState.FROZEN else "down"
         age = duration(max(0, seen.frame.unix_ms - process.since_unix_ms))
-        words, why = f"  {state} for {age}", f"  {ending(process)}"
+        words = f"  {state} for {age}"
+        why = f"  {ending(process)}"
         return [(words, "down"), (why * (len(words + why) <= room), "dim")]
     if votes := columns.votes_note(seen.reading, room - 2):
         return [(f"  {votes}", "candidate")]

@@ -92,7 +92,8 @@ def tile_rows(
 
 
 def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ...]:
-    frame, (leader, commit, batching, _) = seen.frame, tiles
+    frame = seen.frame
+    (leader, commit, batching, _) = tiles
     disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
     at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
     if commit_index(frame, seen.view.group) is None:
@@ -158,7 +159,8 @@ def _of_packets(frame: ClusterFrame) -> _Tile:
     titles = "Packets sent", "Packets"
     if not (rates := [part.packets for part in frame.nodes if part.fresh and part.packets]):
         return _Tile(titles, (UNKNOWN, "dim"), "")
-    sent, dropped = sum(x.sent_per_s for x in rates), sum(x.dropped_per_s for x in rates)
+    sent = sum(x.sent_per_s for x in rates)
+    dropped = sum(x.dropped_per_s for x in rates)
 
     def past(sample: Sample) -> float | None:
         known = [rate for rate in sample.packets if rate >= 0]
@@ -169,7 +171,9 @@ def _of_packets(frame: ClusterFrame) -> _Tile:
 
 
 def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
-    (text, style), inner, lines = tile.value, size.width - 2, max(0, size.height - 4)
+    (text, style) = tile.value
+    inner = size.width - 2
+    lines = max(0, size.height - 4)
     title = next((t for t in tile.titles if len(t) + FRAME_CELLS <= size.width), tile.titles[-1])
     rows: list[Row] = [((f" {text}", style),), ((f" {tile.detail}", "dim"),)]
     if style == "alarm":
@@ -199,7 +203,8 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
         return _without_quorum(frame, titles)
     if frame.is_leader_unknown(group):
         return _Tile(titles, ("unknown", "stale"), "status is late")
-    leader, has_quorum = frame.leader(group), not frame.lacks_quorum(group)
+    leader = frame.leader(group)
+    has_quorum = not frame.lacks_quorum(group)
     if leader is None or (state := frame.node(leader).group(group)) is None:
         if has_quorum and is_handing_over(picture, group):
             return _Tile(titles, (HANDING_OVER, "starting"), "")
@@ -248,7 +253,9 @@ def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
 
 def _batching(seen: Seen) -> _Tile:
     """Show the leader's value, or without a leader that of the selected node."""
-    name, node, group = cells.name(seen)[0], seen.part.node, seen.view.group
+    name = cells.name(seen)[0]
+    node = seen.part.node
+    group = seen.view.group
     is_idle = seen.rates is not None and not seen.syncs
     rate = "no fsync now" if is_idle else f"{cells.fsyncs(seen)[0]} fsyncs/s"
     return _Tile(
@@ -261,7 +268,8 @@ def _batching(seen: Seen) -> _Tile:
 
 def _written(frame: ClusterFrame) -> _Tile:
     """Show the sum of the table's column."""
-    titles, wal = ("Written to logs", "Logs"), figures_of(frame).wal_bytes_per_s
+    titles = ("Written to logs", "Logs")
+    wal = figures_of(frame).wal_bytes_per_s
     reporting = [part for part in frame.nodes if part.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")

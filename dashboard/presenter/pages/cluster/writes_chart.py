@@ -29,7 +29,8 @@ def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]
     title = title_with_reads(picture.frame, now, size.width - 6) if now.reads_per_s else _title(now)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
-    cells, height = size.width - NAME_CELLS - 3, size.height - 2
+    cells = size.width - NAME_CELLS - 3
+    height = size.height - 2
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]

@@ -9,7 +9,8 @@ from dashboard.presenter.view import Scrolled, Size
 
 def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
     """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
-    found, room = kafka.partitions(frame), max(1, size.height - 3)
+    found = kafka.partitions(frame)
+    room = max(1, size.height - 3)
     first = max(0, min(scroll or 0, len(found) - room))
     lines: list[list[Span | str]] = []
     for row in found[first : first + room]:

@@ -41,7 +41,8 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return box([_TITLE], _nothing(frame, view, size.width - 2) if frame else [], *size)
     troubles = [((f" {line}", "bad"),) for line in dlog.troubles(frame)]
     troubles += [((f" Kafka brokers that are {x}", "warn"),) for x in missing_brokers(frame)]
-    found, lags = dlog.partitions(frame), dlog.lags(frame)
+    found = dlog.partitions(frame)
+    lags = dlog.lags(frame)
     unused = size.height - len(found) - len(troubles) - 3 - (len(lags) + 3 if lags else 0)
     lower = max(2, unused, min(len(frame.nodes) + 3, size.height * 2 // 5))
     rest = size.height - lower
@@ -49,7 +50,8 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     middle = middle if middle > 3 else 0
     room = max(1, rest - middle - 3 - len(troubles))
     first = max(0, min(view.scroll, len(found) - room))
-    up, name_width = frozenset(frame.reachable()), 14 if size.width < _NARROW else size.width // 6
+    up = frozenset(frame.reachable())
+    name_width = 14 if size.width < _NARROW else size.width // 6
     lines = [_partition(frame, one, up, name_width) for one in found[first : first + room]]
     rows = table(_COLUMNS, lines, size.width - 2)
     active = sum(_state_and_leader(frame, row)[0] == "active" for row in found)
@@ -77,7 +79,8 @@ def _nothing(frame: ClusterFrame, view: View, width: int) -> list[Row]:
 
 def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row, ...]:
     """Draw the consumer groups that fit."""
-    width, shown = 20 if size.width < _NARROW else 36, lags[: size.height - 3]
+    width = 20 if size.width < _NARROW else 36
+    shown = lags[: size.height - 3]
     columns = (
         Column("group", "left", width_max=width),
         Column("members", "left"),
@@ -157,7 +160,8 @@ def _possible(placement: Placement, up: frozenset[int]) -> tuple[bool, bool, boo
 
 def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the nodes. The heat map shows how many records each pair of nodes has in common."""
-    reports, copysets = dlog.reports(frame), dlog.copysets(frame)
+    reports = dlog.reports(frame)
+    copysets = dlog.copysets(frame)
     last = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
     for node in last.keys() - reports.keys():  # records of which only dead nodes have copies
         for copyset, records in last[node].copysets:
@@ -166,7 +170,8 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     shared: Counter[tuple[int, ...]] = Counter()
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
-    nodes, most = [part.node for part in frame.nodes], max(shared.values(), default=1)
+    nodes = [part.node for part in frame.nodes]
+    most = max(shared.values(), default=1)
     head = " node  stored repaired  to check " + "".join(f"{node:>3}" for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
     shown = [part.node for part in nodes_shown(frame, view, size.height - 3)]

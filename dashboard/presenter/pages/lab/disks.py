@@ -24,7 +24,8 @@ def sequencers(frame: ClusterFrame) -> Counter[int]:
 
 def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None) -> tuple[Row, ...]:
     """Return a box of exactly `size`. If not all nodes fit, the sequencers are shown first."""
-    leads, rows = sequencers(frame), list[Row]()
+    leads = sequencers(frame)
+    rows = list[Row]()
     rates = {part.node: log_bytes_per_s(part) for part in frame.nodes}
     rates |= {node: x for node, x in (measured.disks if measured else ()) if node in rates}
     top = max(filter(None, rates.values()), default=1)

@@ -228,7 +228,8 @@ class Change(NamedTuple):
         """Return the last figures that show only this change; None if there are none yet."""
         if self.measured:
             return self.measured.after
-        start_ms, end_ms = self.last_ms + SETTLE_MS, self.end_ms - 1 if self.end_ms else now_ms
+        start_ms = self.last_ms + SETTLE_MS
+        end_ms = self.end_ms - 1 if self.end_ms else now_ms
         return reading(history, end_ms, start_ms) if history.between(start_ms, end_ms) else None
 
 
@@ -237,9 +238,11 @@ def changes_of(events: Sequence[Event]) -> list[Change]:
     found: list[Change] = []
     swept_ms = 0
     for event in events:
-        last, at_ms = found[-1] if found and found[-1].end_ms is None else None, event.unix_ms
+        last = found[-1] if found and found[-1].end_ms is None else None
+        at_ms = event.unix_ms
         if event.kind == TUNED and event.step == SWEEP_STEP:  # it has a curve of its own
-            found[-1:], swept_ms = [last._replace(end_ms=at_ms)] if last else found[-1:], at_ms
+            found[-1:] = [last._replace(end_ms=at_ms)] if last else found[-1:]
+            swept_ms = at_ms
         elif last and _is_step_of(last, event):
             found[-1] = last._replace(last_ms=at_ms)
         elif last and (event.kind in FAULTS or event.step == LOG_STEP):
@@ -356,7 +359,8 @@ def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Sp
 
 def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
     """Return before and after in one line, for the three figures that this kind of change is about."""
-    before, after = change.before(history), change.after(history, now_ms)
+    before = change.before(history)
+    after = change.after(history, now_ms)
     if after is None:
         return [("  not measured" if change.end_ms else "  measuring …", "dim")]
     is_of_reads = not _READ_KNOBS.isdisjoint(change.turns)

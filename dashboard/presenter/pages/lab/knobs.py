@@ -82,8 +82,11 @@ WIDTH_MIN: Final = _VALUE_X + len("unlimited") + _ARROW_CELLS + 1
 
 def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Return the panel in a box of exactly `size`."""
-    lines, inner, rows = _visible(frame, view, size), size.width - 2, list[Row]()
-    shown, chosen = controls(frame), selected(frame, view)
+    lines = _visible(frame, view, size)
+    inner = size.width - 2
+    rows = list[Row]()
+    shown = controls(frame)
+    chosen = selected(frame, view)
     for name in lines:
         if name not in shown:
             rows.append(((" ", "text"), *rule([(name.strip(), "dim")], inner - 2)))
@@ -140,10 +143,12 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
 
 
 def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, ...]:
-    lines, room = _lines(frame), max(0, size.height - 2)
+    lines = _lines(frame)
+    room = max(0, size.height - 2)
     if size.height < _TITLED_FROM or len(controls(frame)) <= room < len(lines):
         lines = controls(frame)
-    name, sweep = selected(frame, view), frame.sweep if frame else None
+    name = selected(frame, view)
+    sweep = frame.sweep if frame else None
     if name == lines[0] and sweep and sweep.state == "measuring" and sweep.knob in lines:
         name = sweep.knob  # a lesson or a command began the sweep, and the cursor has not moved
     first = max(0, lines.index(name) + 1 - room)
@@ -165,7 +170,8 @@ def _predates_timers(frame: ClusterFrame) -> bool:
 
 
 def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:
-    label, room = knob.label.ljust(_LABEL_CELLS), width - _VALUE_X - _ARROW_CELLS - 1
+    label = knob.label.ljust(_LABEL_CELLS)
+    room = width - _VALUE_X - _ARROW_CELLS - 1
     is_unknown = knob.part == "timers" and view.mode != "live" and _predates_timers(frame)
     if frame.knobs is None or knob.refusal(frame.kind) or is_unknown:
         words = "not available" if frame.knobs and knob.refusal(frame.kind) else UNKNOWN

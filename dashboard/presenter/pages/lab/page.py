@@ -104,9 +104,12 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the page in exactly `size`."""
     if (frame := picture.frame) is None:
         return brief_rows(picture, view, size)
-    panel, changes = panel_size(size, frame), as_measured(changes_of(picture.events), view.slide)
-    rows, width = knobs.knob_rows(frame, view, panel), size.width - panel.width
-    place, measured = _time_place(frame, size), printed(picture.events, view.slide)
+    panel = panel_size(size, frame)
+    changes = as_measured(changes_of(picture.events), view.slide)
+    rows = knobs.knob_rows(frame, view, panel)
+    width = size.width - panel.width
+    place = _time_place(frame, size)
+    measured = printed(picture.events, view.slide)
     times = time_rows(frame, size.width, measured) if place == "below" else ()
     bottom = [*times, *limit_rows(frame, size.width), _state_row(frame, view, size.width)]
     if size.height >= _HELP_FROM:
@@ -139,7 +142,8 @@ def _effect_rows(
     if room.height < 4:
         return *figures, note, edge
     if _time_place(frame, page) == "beside":
-        height, left = room.height - 1, size.width - TALL_MIN.width
+        height = room.height - 1
+        left = size.width - TALL_MIN.width
         chart = _chart_rows(picture, view, changes, Size(left, height))
         time = time_panel(frame, Size(TALL_MIN.width, height), printed(picture.events, view.slide))
         return *figures, note, edge, *side_by_side(chart, time)
@@ -170,7 +174,8 @@ def _figure_rows(
     picture: Picture, view: View, changes: Sequence[Change], room: Size
 ) -> tuple[Row, ...]:
     """Return the present figures. Until a fault interferes, compare them with those before the last change."""
-    history, now_ms = picture.history, picture.now_ms
+    history = picture.history
+    now_ms = picture.now_ms
     change = changes[-1] if changes and changes[-1].end_ms is None else None
     before = change.before(history) if change else None
     after = change.after(history, now_ms) if change else None
@@ -188,7 +193,8 @@ def _figure_rows(
         figure = ALL_FIGURES[at]
         is_charted = at == charted(view.lab.figure, changes)
         old = f"{figure.show(before[at]).removesuffix(figure.unit)} →" if before else ""
-        times, style = "", "dim"
+        times = ""
+        style = "dim"
         if change and compared and change.explains(figure):
             times, style = verdict(figure, compared.differences[at], compared.machine)
         values = [figure.of(sample) for sample in past]
@@ -217,7 +223,8 @@ def _figure_rows(
 
 
 def _titled(change: Change, width: int) -> list[Span]:
-    mark, text = f"◆{change.number} ", str(change)
+    mark = f"◆{change.number} "
+    text = str(change)
     turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
     for omitted in range(len(turns)):  # the oldest turns give way
         if len(mark + text) > width:
@@ -230,7 +237,8 @@ def _chart_rows(
 ) -> tuple[Row, ...]:
     """Return one figure over the last minute."""
     figure = ALL_FIGURES[charted(view.lab.figure, changes)]
-    steps, height = size.width - _SCALE_CELLS - 4, size.height - 3
+    steps = size.width - _SCALE_CELLS - 4
+    height = size.height - 3
     step_ms = WINDOW_MS // steps
     values = [
         figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
@@ -273,7 +281,8 @@ def _chart_rows(
 
 
 def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
-    seen, rows = cells.seen_by_node(picture, frame, view), list[Row]()
+    seen = cells.seen_by_node(picture, frame, view)
+    rows = list[Row]()
     for part in nodes_shown(frame, view, size.height - 2):
         left = [(f" {frame.names(part.node):<4}", "text"), cells.noted_role(seen[part.node])]
         rows.append(spread(left, [cells.fsyncs(seen[part.node]), (" ", "text")], size.width - 2))
@@ -351,7 +360,8 @@ def _lost(frame: ClusterFrame) -> list[Span]:
 
 def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
     """Count the load's acknowledged and lost writes, or say why it does not write."""
-    load, is_on = frame.load, frame.knobs is not None and frame.knobs.load
+    load = frame.load
+    is_on = frame.knobs is not None and frame.knobs.load
     lost = _lost(frame)
     if load and load.is_auditing:
         return [(" counting lost writes … ", "warn")]

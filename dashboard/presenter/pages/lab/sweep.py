@@ -85,7 +85,8 @@ def _trade_rows(sweep: Sweep) -> list[Row]:
 
 def cells_of(sweep: Sweep, at: int) -> list[Cells]:
     """Return the table of one of `ALL_FIGURES`. A factor compares with the first value."""
-    knob, machine = KNOBS.get(sweep.knob), sweep.machine
+    knob = KNOBS.get(sweep.knob)
+    machine = sweep.machine
     return [
         Cells(
             knob.show(value) if knob else str(value),
@@ -100,8 +101,11 @@ def cells_of(sweep: Sweep, at: int) -> list[Cells]:
 def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     """Return a box of exactly `size`. A low one has no room for the curve."""
     at = swept_figure(sweep, view)
-    figure, curve, cells = ALL_FIGURES[at], sweep.curve(FIGURE_NAMES[at]), cells_of(sweep, at)
-    inner, width = size.width - 2, max(len(_label(sweep)), *(len(x.value) for x in cells))
+    figure = ALL_FIGURES[at]
+    curve = sweep.curve(FIGURE_NAMES[at])
+    cells = cells_of(sweep, at)
+    inner = size.width - 2
+    width = max(len(_label(sweep)), *(len(x.value) for x in cells))
     room = inner - 18  # for the value and its spread
     wide = min(17, max(room - width, *(len(x.spread) + 1 for x in cells)))
     width = min(width, max(1, room - wide))
@@ -118,7 +122,8 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
         )
     differences = [x.difference for x in curve if x.difference]
     if at in OF_TIMERS:
-        rows, differences = _trade_rows(sweep), []
+        rows = _trade_rows(sweep)
+        differences = []
     for x, (_, stale, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
         if at in OF_READS and stale and stale.high:
             rate = number(stale.median) if stale.median else f"up to {number(stale.high)}"
@@ -131,7 +136,8 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
     if (height := size.height - 3 - len(rows)) >= _PLOT_ROWS_MIN:
-        spreads, area = [x.spread for x in curve], Size(inner, height)
+        spreads = [x.spread for x in curve]
+        area = Size(inner, height)
         if sweep.knob == "rate" and at in _LATENCIES:
             rows[:0] = _plot_by_throughput(spreads, sweep.throughputs(), area)
         else:
@@ -168,7 +174,8 @@ def _plot_by_throughput(
     spreads: Sequence[Spread | None], rates: Sequence[float | None], size: Size
 ) -> list[Row]:
     """Place each point by the writes per second that were acknowledged."""
-    width, most = max(2, size.width - _SCALE_CELLS - 2), max(filter(None, rates), default=0)
+    width = max(2, size.width - _SCALE_CELLS - 2)
+    most = max(filter(None, rates), default=0)
     points = [
         (round((width - 1) * rate / most), spread)
         for spread, rate in zip(spreads, rates, strict=True)

@@ -50,7 +50,8 @@ def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageReco
         for record in records:
             if record.at_us < write.began_us or record.group not in (None, write.group):
                 continue
-            kind, fields = record.kind, record.fields
+            kind = record.kind
+            fields = record.fields
             is_sure = not record.family or blind.isdisjoint(("", record.sender))
             if kind == GAP and (record.sender or fields.get("family") == APPENDS):
                 blind.add(record.sender)

@@ -111,12 +111,14 @@ def is_held(frame: ClusterFrame | None) -> bool:
 
 def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
     """Return the page."""
-    inner, room = size.width - 2, size.height - 2
+    inner = size.width - 2
+    room = size.height - 2
     nodes = [picture.names(part.node) for part in listed(picture.frame)] if picture.frame else []
     lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
     left = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
     label_width = inner - left - lanes.width - 1
-    lines, chosen = traffic.lines, view.messages.chosen
+    lines = traffic.lines
+    chosen = view.messages.chosen
     place = None if chosen is None else place_of(lines, chosen)
 
     def rows_of(at: int) -> list[Row]:
@@ -145,13 +147,15 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
     body: list[Row] = []
     for share in (room // 2 + 1, room):  # the selected line stays in the middle
         while last < len(lines) and len(body) < share:
-            body, last = body + rows_of(last), last + 1
+            body = body + rows_of(last)
+            last = last + 1
         while first > 0 and len(body) < room:
             rows = rows_of(first - 1)
             if body and len(body) + len(rows) > room:  # the end of a label alone would mislead
                 body = [*[()] * (room - len(body)), *body]
             else:
-                body, first = rows + body, first - 1
+                body = rows + body
+                first = first - 1
     if not lines:
         body = [((f" {_nothing(view)}", "dim"),)]
     body = [*body, *[()] * room][: max(0, room)]
@@ -204,7 +208,8 @@ def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
 
 def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
     """Return three rows: names, roles with terms, timers. Narrow tracks: names downwards, roles."""
-    frame, pitch = picture.frame, lanes.pitch
+    frame = picture.frame
+    pitch = lanes.pitch
     parts = {picture.names(part.node): part for part in frame.nodes} if frame else {}
     roles = standings(frame, view.group) if frame else {}
     columns: list[list[Span]] = []
@@ -215,7 +220,8 @@ def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
         short = one_cell(name.removeprefix("n") if part and pitch < 4 else name)
         named = f"{style} selected" if part and part.node == view.selected else style
         if pitch < 3:
-            upper, lower = short.rjust(2)[-2] if part else short[0], short[-1]
+            upper = short.rjust(2)[-2] if part else short[0]
+            lower = short[-1]
             columns.append([(upper, named), (lower, named), (sign, style)])
             continue
         terms = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()

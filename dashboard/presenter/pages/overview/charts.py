@@ -30,10 +30,8 @@ def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
     if first:
         for old in first.syncs:
             if (new := totals.get(old.node)) and new.starts == old.starts:
-                entries, latency_us = (
-                    _grown(old.entries, new.entries),
-                    _grown(old.latency_us, new.latency_us),
-                )
+                entries = _grown(old.entries, new.entries)
+                latency_us = _grown(old.latency_us, new.latency_us)
                 recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
     if first is None or not any(any(one.entries) or any(one.latency_us) for one in recent.values()):
         return totals, "since start"
@@ -62,7 +60,8 @@ def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def commit_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw commits per second, one second per cell, the newest at the right, with the faults below."""
-    inner, height = size.width - 2, size.height - 2
+    inner = size.width - 2
+    height = size.height - 2
     cells = max(1, inner - AXIS_CELLS - 1)
     end = picture.now_ms - picture.now_ms % STEP_MS
     moments = [end - (cells - 1 - cell) * STEP_MS for cell in range(cells)]
@@ -94,7 +93,9 @@ def _marks(picture: Picture, moments: list[int]) -> str:
 
 def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the number of entries per fsync of one node, which shows group commit."""
-    frame, inner, height = picture.frame, size.width - 2, size.height - 2
+    frame = picture.frame
+    inner = size.width - 2
+    height = size.height - 2
     node = _node_shown(frame, view)
     title: list[Span] = [("Entries per fsync", "title")]
     snapshot = None if frame is None or node is None else frame.node(node).snapshot
@@ -162,7 +163,8 @@ def _short(value: int) -> str:
 
 def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the duration of each node's writes and syncs: a row per node, a column per power of two."""
-    frame, inner = picture.frame, size.width - 2
+    frame = picture.frame
+    inner = size.width - 2
     syncs, window = _recent_syncs(picture)
     title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
     if frame is None:

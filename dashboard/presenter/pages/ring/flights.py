@@ -42,7 +42,8 @@ class Flights(NamedTuple):
 
 def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord]:
     """Leave out the routine messages that ended too long ago to be drawn. Under load they are most."""
-    since_us, older = now_us - RECENT_US, records[:-LAST_KEPT]
+    since_us = now_us - RECENT_US
+    older = records[:-LAST_KEPT]
     kept = [r for r in older if r.receiver and (not r.family or (r.ended_us or now_us) > since_us)]
     return [*kept, *records[-LAST_KEPT:]]
 
@@ -66,7 +67,8 @@ def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
     took: dict[tuple[str, str], int] = {}
     flights = []
     for record in records:
-        link, left_us = (record.sender, record.receiver), record.held_until_us or record.at_us
+        link = (record.sender, record.receiver)
+        left_us = record.held_until_us or record.at_us
         if record.received_us is not None:
             took[link] = record.received_us - left_us
         share = (now_us - left_us) / max(FLIGHT_US, took.get(link, 0))

@@ -39,8 +39,10 @@ def log_rows(
     seen: Sequence[cells.Seen], rows: int, width: int, *, has_roles: bool, has_timers: bool
 ) -> list[Row]:
     """Return the indexes, and `rows` for each node. The flags ask for what the ring does not show."""
-    titles, logs = (rows >= TITLED_FROM) + (rows >= TWO_TITLES_FROM), [_log(one) for one in seen]
-    is_titled, is_wordy = bool(titles), bool(titles) or width >= WIDE_FROM
+    titles = (rows >= TITLED_FROM) + (rows >= TWO_TITLES_FROM)
+    logs = [_log(one) for one in seen]
+    is_titled = bool(titles)
+    is_wordy = bool(titles) or width >= WIDE_FROM
     labels = [
         _label(one, has_role=has_roles or is_titled, is_wordy=is_wordy, has_timer=has_timers)
         for one in seen
@@ -87,7 +89,8 @@ def _log(seen: cells.Seen) -> Log | None:
 
 def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool) -> list[Row]:
     """Return the name with the role, and the term with the vote."""
-    standing, view = standing_of(seen), seen.view
+    standing = standing_of(seen)
+    view = seen.view
     style = {"leader": "crown", "down": "alarm"}.get(standing.style, standing.style)
     name: Row = (
         ("▸" if seen.part.node == view.selected else " ", "cursor"),

@@ -43,7 +43,8 @@ class Log(NamedTuple):
         """Return what an entry does; empty if the node did not report it."""
         if index <= self.state.start:
             return "snapshot"
-        contents, back = self.state.contents, self.state.last - index
+        contents = self.state.contents
+        back = self.state.last - index
         return printable(contents[-1 - back]) if 0 <= back < len(contents) else ""
 
 
@@ -66,7 +67,8 @@ class Grid(NamedTuple):
 def grid_for(logs: Sequence[Log], width: int, rows: int) -> Grid:
     """Choose the entries that are drawn in `width` cells."""
     states = [log.state for log in sorted(logs, key=lambda log: not log.is_old)]
-    ends, commits = [state.last for state in states], [state.commit for state in states]
+    ends = [state.last for state in states]
+    commits = [state.commit for state in states]
     newest = max(ends, default=0)
     tail = range(newest, 0, -1)
     wanted = [newest, min(ends, default=0), max(commits, default=0), *ends, *commits]
@@ -105,7 +107,8 @@ def index_row(grid: Grid) -> Row:
 
 def box_rows(log: Log, grid: Grid) -> list[Row]:
     """Return the rows of one log."""
-    state, middle = log.state, (grid.rows - 1) // 2
+    state = log.state
+    middle = (grid.rows - 1) // 2
     shown = [index for index in grid.cells if index <= state.last]
 
     def words(text: str) -> list[Row]:
@@ -125,13 +128,17 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
 
 
 def _box(log: Log, index: int, grid: Grid) -> list[Row]:
-    cells, term, content = grid.cells[index], log.term(index), log.content(index)
+    cells = grid.cells[index]
+    term = log.term(index)
+    content = log.content(index)
     number = UNKNOWN if term is None else str(term)
     is_committed = index <= log.state.commit or not log.has_commit
     edge = "dim" if log.is_old else "bar" if term is None else term_style(term)
     fill = f"{edge} block" if is_committed and not log.is_old else edge
     if not log.has_terms:
-        number, edge, fill = "", "dim" if log.is_old else "bar", "dim" if log.is_old else "text"
+        number = ""
+        edge = "dim" if log.is_old else "bar"
+        fill = "dim" if log.is_old else "text"
     label = number and f" {number} "
     if grid.rows == 1:
         text = f"{number} {_shortened(content, cells - len(number) - 1)}".strip()
@@ -147,7 +154,8 @@ def _box(log: Log, index: int, grid: Grid) -> list[Row]:
     if grid.rows == 2:
         content = content and widths.center(content, min(cells, widths.cells(content) + 2))
         return [row("┌┐", (label, fill), line), row("└┘", (content, edge), line)]
-    title, texts = "", [number, content]
+    title = ""
+    texts = [number, content]
     if grid.rows < BOX_ROWS_MAX:
         title, texts = (label, [content]) if content else ("", [number])
     body = [row(side * 2, (widths.center(text, cells), fill), " ") for text in texts]

@@ -43,7 +43,8 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
     has_all = wants_traffic(frame) or frame.kind.names_messages or bool(view.messages.only)
     records = _told(frame, view, traffic.records, has_all=has_all)
     if size.height >= PANE_ROWS:
-        left, height = size.width * 9 // 20, size.height - len(rows)
+        left = size.width * 9 // 20
+        height = size.height - len(rows)
         events, _ = newest_event_rows(picture, view, Size(left - 2, height - 2))
         words = message_rows(records, Size(size.width - left - 2, height - 2))
         title = "Last messages" if has_all else "Last votes and rare messages"
@@ -100,7 +101,8 @@ def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
 
 
 def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
-    first, records = group[0], (*group, record)
+    first = group[0]
+    records = (*group, record)
     if (first.kind, first.words, first.fate) != (record.kind, record.words, record.fate):
         return False
     if not record.receiver:

@@ -52,7 +52,8 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     plan = None if frame is None else _plan(frame, view, size)
     if frame is None or plan is None:
         return brief_rows(picture, view, size)
-    seen, height = cells.seen_by_node(picture, frame, view), plan.ring.height
+    seen = cells.seen_by_node(picture, frame, view)
+    height = plan.ring.height
     flights = _flights(frame, traffic, traffic.until_ms or picture.now_ms)
     panes: list[list[Row]] = []
     links: Legend = {}
@@ -105,7 +106,8 @@ def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
     below = max(0, below - told)
     if view.large:  # every log gets its row
         below = max(min(below, 1), min(below, size.height - 1 - len(frame.nodes)))
-    height, with_logs = size.height - below, has_logs(frame, view) and size.height > 2
+    height = size.height - below
+    with_logs = has_logs(frame, view) and size.height > 2
     if not with_logs or (size.width < BOTH_FROM and not view.large):
         ring = Size(size.width, height)
     else:
@@ -170,7 +172,8 @@ def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:
 
 
 def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row]:
-    frame, view = shown[0].frame, shown[0].view
+    frame = shown[0].frame
+    view = shown[0].view
     found: list[Row] = []
     if len(shown) < len(frame.nodes):
         found.append(((f"{len(shown)} of {len(frame.nodes)} logs shown: j k", "dim"),))

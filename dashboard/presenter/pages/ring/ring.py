@@ -49,7 +49,8 @@ def ring_rows(
 ) -> tuple[list[Row], Legend]:
     """Return the drawing in exactly `size`, and the signs of its links."""
     first = next(iter(seen.values()))
-    frame, view = first.frame, first.view
+    frame = first.frame
+    view = first.view
     sketch, sides, legend = _divide(frame, view, seats, size)
     for node, one in seen.items():
         area = seats.areas[node]
@@ -68,7 +69,8 @@ def ring_rows(
 
 def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
     """Seat the nodes by region and name, but each side of a partition together. If faults leave a cycle of links, along it."""
-    nodes, cut = [part.node for part in listed(frame)], frame.cut_links()
+    nodes = [part.node for part in listed(frame)]
+    cut = frame.cut_links()
     if frame.emulation and (regions := frame.hardware.by_region(nodes)):
         nodes = [node for own in regions.values() for node in own]
     if len(sides := divided(nodes, cut)) > 1:
@@ -88,7 +90,8 @@ def _divide(
     frame: ClusterFrame, view: View, seats: Seats, size: Size
 ) -> tuple[Sketch, list[tuple[int, ...]], Legend]:
     """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
-    nodes, cut = tuple(node for node in seats.areas if node != CLIENT), frame.cut_links()
+    nodes = tuple(node for node in seats.areas if node != CLIENT)
+    cut = frame.cut_links()
     if len(groups := divided(nodes, cut)) == 1:
         return Sketch(size, grounds(frame, nodes, size) if frame.emulation else None), groups, {}
     sides = tuple(_side(frame, view, group, at) for at, group in enumerate(groups))
@@ -126,13 +129,16 @@ def standing_of(seen: cells.Seen) -> Standing:
 
 def _card(seen: cells.Seen, area: Area) -> list[Row]:
     """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
-    standing, is_selected = standing_of(seen), seen.part.node == seen.view.selected
-    name, term = cells.name(seen)[0], scaled(seen.figure("term"), 4) if seen.state else ""
+    standing = standing_of(seen)
+    is_selected = seen.part.node == seen.view.selected
+    name = cells.name(seen)[0]
+    term = scaled(seen.figure("term"), 4) if seen.state else ""
     term = "" if seen.view.hides("term") else term
     badge = {"leader": "crown", "down": "alarm", "candidate": "held"}.get(standing.style)
     cursor = "▸" if is_selected else " "
     if area.height < 3:
-        style, text = badge or f"{standing.style} selected", f"{cursor}{name}"
+        style = badge or f"{standing.style} selected"
+        text = f"{cursor}{name}"
         text += standing.sign if area.height == 1 else ""
         text += f" t{term}" if term and len(text + term) + 3 <= area.width else ""
         first = spread([(text, style)], [(timer_level(seen), "bar selected")], area.width, style)
@@ -141,7 +147,8 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
         return [first, fit([(standing.title, style)], area.width, style)][: area.height]
     leads = seen.state is not None and seen.state.role == "leader" and not seen.view.hides("leader")
     signs = "╭╮╰╯╌╎" if not seen.part.fresh else "╔╗╚╝═║" if leads else "╭╮╰╯─│"
-    edge, inner = "dim" if standing.style == "follower" else standing.style, area.width - 2
+    edge = "dim" if standing.style == "follower" else standing.style
+    inner = area.width - 2
     *corners, flat, side = ((sign, edge) for sign in signs)
     title: Row = (cursor, "cursor"), (f"{name} ", "strong")
     right = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
@@ -186,7 +193,8 @@ def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
         return (flat,) * (width - 7) + ((" quiet ", "dim"),)
     if share is None or seen.state is None:
         return (flat,) * width
-    seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
+    seconds = seen.state.timer_ns / 1e9
+    is_slow = cells.is_slow(seen.frame)
     note = (f" {seconds:.1f}s" if is_slow else ""), "dim"
     if votes := votes_note(seen.reading, 0):
         note = f" {votes}", "candidate"
@@ -199,7 +207,8 @@ def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
 def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
     """Join the client with the nodes that answer it."""
     rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
-    area, total = seats.areas[CLIENT], sum(rates.values())
+    area = seats.areas[CLIENT]
+    total = sum(rates.values())
     sketch.write(area.x, area.y, ((" clients ", "replay" if total else "dim selected"),))
     if frame.emulation and (region := cells.short_region(frame.hardware.client_region)):
         below = area._replace(y=area.y + 1).centre
@@ -218,7 +227,8 @@ def _draw_links(
 ) -> Legend:
     """Draw the links between the processes that exist. The wall stands for those that are cut between sides."""
     signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
-    cut, leader = frame.cut_links(), frame.leader(view.group)
+    cut = frame.cut_links()
+    leader = frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
     if frame.emulation is not None:  # regions change who is a neighbour
         alive = [node for node in seats.areas if node in alive]
@@ -228,12 +238,14 @@ def _draw_links(
     legend: Legend = {}
     broken: list[Sequence[Dot]] = []
     for (at, a), (to, b) in combinations(enumerate(alive), 2):
-        path, ways = seats.paths[a, b], [link for link in ((a, b), (b, a)) if link not in cut]
+        path = seats.paths[a, b]
+        ways = [link for link in ((a, b), (b, a)) if link not in cut]
         sign = signs.get((a, b)) or signs.get((b, a))
         if not ways:
             broken += [path for side in sides if a in side and b in side]
         elif len(ways) == 1:
-            legend["one way only"], path = ("►", "alarm"), seats.paths[ways[0]]
+            legend["one way only"] = ("►", "alarm")
+            path = seats.paths[ways[0]]
             lines["event"] += path
             for share in (0.2, 0.8) if len(path) > 30 else (0.6,):
                 sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "alarm"),))
@@ -248,7 +260,8 @@ def _draw_links(
             if sign:
                 sketch.label(_near(path, 0.5), ((sign, "event"),))
     if len(broken) > CROSSES_MAX:
-        legend["cut links are not drawn"], broken = (str(len(broken)), "cut"), []
+        legend["cut links are not drawn"] = (str(len(broken)), "cut")
+        broken = []
     for path in broken:
         legend["cut link"] = "╳", "alarm"
         sketch.label(_beside(_near(path, 0.5), spoke), (legend["cut link"],))
@@ -277,9 +290,11 @@ def _draw_flights(
             continue
         if link[0] in dead and record.fate == "under way":  # it waits within its frozen sender
             continue
-        path, ((text, style), meaning) = seats.paths[link], token(record)
+        path = seats.paths[link]
+        ((text, style), meaning) = token(record)
         if record.failed and flown >= DROPPED_AT:
-            text, style = "×", "cut"
+            text = "×"
+            style = "cut"
         elif not meaning:
             arrow = _arrow(path)
             text = arrow + text if arrow in "↙←↖" else text + arrow
@@ -288,7 +303,9 @@ def _draw_flights(
         offsets: Sequence[int] = BESIDE_DOTS
         share = flown
         if link in cut and record.fate != "delivered" and (own := sketch.before_wall(path)):
-            path, share, offsets = own, min(1, flown / DROPPED_AT), (0,)
+            path = own
+            share = min(1, flown / DROPPED_AT)
+            offsets = (0,)
         beside = ((x, y + dy) for dy in offsets for x, y in _near(path, share))
         if not sketch.label(beside, ((text, style),)):
             sketch.label(_near(path, share), ((token(record)[0][0][:1], style),))

@@ -68,5 +68,6 @@ def _paths(areas: Mapping[int, Area]) -> dict[tuple[int, int], Sequence[Dot]]:
     for (one, a), (other, b) in combinations(areas.items(), 2):
         whole = line(a.centre, b.centre)
         dots = [dot for dot in whole if not (a.has(*cell_of(dot)) or b.has(*cell_of(dot)))] or whole
-        paths[one, other], paths[other, one] = dots, dots[::-1]
+        paths[one, other] = dots
+        paths[other, one] = dots[::-1]
     return paths

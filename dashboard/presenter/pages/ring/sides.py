@@ -119,7 +119,10 @@ def _to_card(point: Point, card: Area) -> float:
 
 
 def _to_line(point: Point, start: Point, end: Point) -> float:
-    x, y, dx, dy = point[0] - start[0], point[1] - start[1], end[0] - start[0], end[1] - start[1]
+    x = point[0] - start[0]
+    y = point[1] - start[1]
+    dx = end[0] - start[0]
+    dy = end[1] - start[1]
     share = max(0, min(1, (x * dx + y * dy) / (dx * dx + dy * dy or 1)))
     return math.hypot(x - share * dx, y - share * dy)
 

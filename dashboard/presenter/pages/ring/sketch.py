@@ -105,7 +105,8 @@ class Sketch:
 
     def rows(self) -> list[Row]:
         """Return the drawing."""
-        sign, style = itemgetter(0), itemgetter(1)
+        sign = itemgetter(0)
+        style = itemgetter(1)
         return [
             tuple(("".join(map(sign, run)), name) for name, run in groupby(cells, style))
             for cells in self._cells
