@@ -24,6 +24,8 @@ from node.status.metrics import NodeSnapshot
 WINDOW_MS: Final = 10 * 60_000
 SAMPLES_MAX: Final = 6_600
 """Ten minutes at 10 Hz and a tenth more. At eleven nodes each takes about 2 kB, so all take 13 MB."""
+_AGE_CHECK_SAMPLES: Final = 600
+"""Old samples are dropped in batches, about once a minute."""
 GROUPS_KEPT_MAX: Final = 64
 """Groups with a history. For others, only the present values are shown."""
 RATE_WINDOW_MS: Final = 1_000
@@ -45,17 +47,17 @@ class Syncs(NamedTuple):
 def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
     """Return the histograms of the nodes that have reported."""
     return tuple(
-        Syncs(part.node, part.process.starts, own.wal.sync_entries, _latencies(own))
+        Syncs(part.node, part.process.starts, snapshot.wal.sync_entries, _latencies(snapshot))
         for part in frame.nodes
-        if (own := part.snapshot)
+        if (snapshot := part.snapshot)
     )
 
 
-def _latencies(own: NodeSnapshot) -> tuple[int, ...]:
-    """Count the syncs of all watched files, or of both logs."""
-    if own.disk or not own.dlog:
-        return (own.disk or own.wal).sync_latency_us
-    both = zip_longest(own.wal.sync_latency_us, own.dlog.sync_latency_us, fillvalue=0)
+def _latencies(snapshot: NodeSnapshot) -> tuple[int, ...]:
+    """Return a node's histogram of fsync latencies: of its watched files, or else of its WAL and dlog together."""
+    if snapshot.disk or not snapshot.dlog:
+        return (snapshot.disk or snapshot.wal).sync_latency_us
+    both = zip_longest(snapshot.wal.sync_latency_us, snapshot.dlog.sync_latency_us, fillvalue=0)
     return tuple(map(sum, both))
 
 
@@ -94,27 +96,28 @@ class Sample(NamedTuple):
     """The nodes that were away for planned work."""
 
     @property
-    def told_ms(self) -> int:
-        """The time of the indexes."""
+    def reported_ms(self) -> int:
+        """The time at which the nodes reported the indexes in this sample."""
         return self.unix_ms - self.age_ms
 
     def applied_per_s(self, node: int) -> float | None:
         """Return how many entries a node applied per second; None if unknown."""
-        return self._of(node, self.applied)
+        return self._rate_of(node, self.applied)
 
     def wal_bytes_per_s(self, node: int) -> float | None:
         """Return how many bytes a node wrote to its logs per second; None if unknown."""
-        return self._of(node, self.written)
+        return self._rate_of(node, self.written)
 
     def packets_per_s(self, node: int) -> float | None:
         """Return how many packets a node sent per second; None if unknown."""
-        return self._of(node, self.packets) if self.packets else None
+        return self._rate_of(node, self.packets) if self.packets else None
 
     def leader(self, group: int) -> int:
         """Return the leader of a group, or 0."""
         return self.groups[group][0] if group < len(self.groups) else 0
 
-    def _of(self, node: int, rates: array[float]) -> float | None:
+    def _rate_of(self, node: int, rates: array[float]) -> float | None:
+        """Return a node's value from an array in the order of `members`; None if unknown."""
         if node not in self.members:
             return None
         rate = rates[self.members.index(node)]
@@ -137,7 +140,9 @@ class Lag(NamedTuple):
 
 def sample_of(frame: ClusterFrame) -> Sample:
     """Return what the history keeps of a frame."""
-    groups = tuple(_group(frame, group) for group in range(min(frame.groups, GROUPS_KEPT_MAX)))
+    groups = tuple(
+        _group_state(frame, group) for group in range(min(frame.groups, GROUPS_KEPT_MAX))
+    )
     members = tuple(part.node for part in frame.nodes)
     rates = [part.rates if part.fresh else None for part in frame.nodes]
     logs = [
@@ -148,7 +153,8 @@ def sample_of(frame: ClusterFrame) -> Sample:
     values = (nan if rate is None else rate.shown_entries_per_fsync for rate in rates)
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
     per_fsync = array("f", [idle if value is None else value for value in values])
-    leading = rates[members.index(groups[0][0])] if groups and groups[0][0] else None
+    leader = groups[0][0] if groups else 0
+    leader_rates = rates[members.index(leader)] if leader else None
     sent = (PACKETS_OUT.of(Reading(frame, part)) for part in frame.nodes)
     return Sample(
         frame.unix_ms,
@@ -161,18 +167,21 @@ def sample_of(frame: ClusterFrame) -> Sample:
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
         planned=tuple(part.node for part in frame.nodes if part.process.planned),
         figures=figures_of(frame),
-        batching=leading.shown_entries_per_fsync if leading else None,
+        batching=leader_rates.shown_entries_per_fsync if leader_rates else None,
         syncs=syncs_of(frame),
         clients=frame.clients,
         unknown=tuple(filter(frame.is_leader_unknown, range(len(groups)))),
-        packets=array("f", [nan if x is None else x for x in sent] if has_packets(frame) else []),
+        packets=array(
+            "f", [nan if rate is None else rate for rate in sent] if has_packets(frame) else []
+        ),
     )
 
 
-def _group(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
-    own = frame.serving()
-    commit = None if own.is_leader_unknown(group) else highest(own, "commit", group)
-    return own.leader(group) or 0, highest(own, "term", group) or 0, commit
+def _group_state(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
+    """Return a group's leader (0: none), term, and commit index (None: unknown)."""
+    serving = frame.serving()
+    commit = None if serving.is_leader_unknown(group) else highest(serving, "commit", group)
+    return serving.leader(group) or 0, highest(serving, "term", group) or 0, commit
 
 
 class History:
@@ -191,34 +200,35 @@ class History:
         """Add samples from before the oldest one. Others are ignored."""
         kept = self._samples
         self._samples = []
-        oldest = kept[0].unix_ms if kept else None
-        for sample in (*(s for s in samples if oldest is None or s.unix_ms < oldest), *kept):
+        for sample in samples:
+            if not kept or sample.unix_ms < kept[0].unix_ms:
+                self._add(sample)
+        for sample in kept:
             self._add(sample)
 
     def _add(self, sample: Sample) -> None:
-        samples = self._samples
-        if samples and sample.unix_ms <= samples[-1].unix_ms:
-            return
-        if samples and samples[-1].unix_ms // 1000 == sample.unix_ms // 1000:
-            sample = sample._replace(syncs=())
-        before = samples[-1].high if samples else ()
-        if samples and samples[-1].members == sample.members:
-            sample = sample._replace(members=samples[-1].members)  # all samples share one tuple
-            pairs = zip(sample.per_fsync, samples[-1].per_fsync, strict=False)
-            kept = [old if new == _IDLE and old >= 0 else new for new, old in pairs]
-            sample = sample._replace(per_fsync=array("f", kept))
-        if samples and len(known := samples[-1].groups) == len(sample.groups):  # few of them change
-            shared = (x if x == new else new for x, new in zip(known, sample.groups, strict=True))
-            sample = sample._replace(groups=tuple(shared))
+        """Append a sample unless it is out of order, and record each group's highest commit index."""
+        highest_before: tuple[int, ...] = ()
+        if self._samples:
+            previous = self._samples[-1]
+            if sample.unix_ms <= previous.unix_ms:
+                return
+            sample = _following(previous, sample)
+            highest_before = previous.high
         high = tuple(
-            max(commit or 0, before[group] if group < len(before) else 0)
+            max(commit or 0, highest_before[group] if group < len(highest_before) else 0)
             for group, (_, _, commit) in enumerate(sample.groups)
         )
-        samples.append(sample._replace(high=high))
-        if len(samples) > SAMPLES_MAX or (
-            len(samples) % 600 == 0 and samples[0].unix_ms < sample.unix_ms - WINDOW_MS
-        ):
-            keep_from = bisect_left(samples, sample.unix_ms - WINDOW_MS, key=_moment)
+        self._samples.append(sample._replace(high=high))
+        self._drop_old()
+
+    def _drop_old(self) -> None:
+        """Drop the samples beyond `WINDOW_MS` or `SAMPLES_MAX`."""
+        samples = self._samples
+        oldest_ms = samples[-1].unix_ms - WINDOW_MS
+        is_age_check_due = len(samples) % _AGE_CHECK_SAMPLES == 0
+        if len(samples) > SAMPLES_MAX or (is_age_check_due and samples[0].unix_ms < oldest_ms):
+            keep_from = bisect_left(samples, oldest_ms, key=_time_ms)
             del samples[: max(keep_from, len(samples) - SAMPLES_MAX)]
 
     def __len__(self) -> int:
@@ -232,12 +242,12 @@ class History:
 
     def between(self, start_ms: int, end_ms: int) -> Sequence[Sample]:
         """Return the samples after one time and up to another."""
-        first = bisect_right(self._samples, start_ms, key=_moment)
-        return self._samples[first : bisect_right(self._samples, end_ms, key=_moment)]
+        first = bisect_right(self._samples, start_ms, key=_time_ms)
+        return self._samples[first : bisect_right(self._samples, end_ms, key=_time_ms)]
 
     def at(self, unix_ms: int) -> Sample | None:
         """Return the newest sample at or before a time."""
-        place = bisect_right(self._samples, unix_ms, key=_moment)
+        place = bisect_right(self._samples, unix_ms, key=_time_ms)
         return self._samples[place - 1] if place else None
 
     def series(self, unix_ms: int, step_ms: int, steps: int) -> list[Sample]:
@@ -261,15 +271,15 @@ class History:
         """
         if group >= GROUPS_KEPT_MAX:
             return None
-        end = bisect_right(self._samples, unix_ms, key=_moment)
+        end = bisect_right(self._samples, unix_ms, key=_time_ms)
         place = bisect_right(self._samples, commit, hi=end, key=lambda sample: _high(sample, group))
         if place == end:
             return None
-        told_ms = unix_ms - self._samples[end - 1].age_ms
-        surely_ms = told_ms - self._samples[place].told_ms
+        reported_ms = unix_ms - self._samples[end - 1].age_ms
+        surely_ms = reported_ms - self._samples[place].reported_ms
         if place == 0:
             return Lag(surely_ms, True, surely_ms)
-        return Lag(told_ms - self._samples[place - 1].told_ms, False, surely_ms)
+        return Lag(reported_ms - self._samples[place - 1].reported_ms, False, surely_ms)
 
     def commit_rate(self, group: int, unix_ms: int) -> float | None:
         """Return a group's commits per second over the last second; None if unknown."""
@@ -277,7 +287,7 @@ class History:
             return None
         new = self.at(unix_ms)
         old = self.at(unix_ms - RATE_WINDOW_MS)
-        if new is None or old is None or new.told_ms <= old.told_ms:
+        if new is None or old is None or new.reported_ms <= old.reported_ms:
             return None
         if new.unix_ms < unix_ms - STALE_MS:
             return None  # nothing was reported for a while, so its rate is unknown
@@ -285,7 +295,7 @@ class History:
         before = _high_or_none(old, group)
         if after is None or before is None:
             return None
-        return max(0, after - before) * 1000 / (new.told_ms - old.told_ms)
+        return max(0, after - before) * 1000 / (new.reported_ms - old.reported_ms)
 
     def leaderless_before(self, unix_ms: int, group: int) -> int | None:
         """Return since when the group had no leader, just before a moment; None if it had one."""
@@ -297,14 +307,34 @@ class History:
         return since
 
 
-def _moment(sample: Sample) -> int:
+def _following(previous: Sample, sample: Sample) -> Sample:
+    """Prepare a sample to be stored after `previous`.
+
+    To save memory, equal tuples are shared, and histograms are kept once a second. A node without
+    a new fsync keeps its previous entries per fsync.
+    """
+    if previous.unix_ms // 1000 == sample.unix_ms // 1000:
+        sample = sample._replace(syncs=())
+    if previous.members == sample.members:
+        pairs = zip(sample.per_fsync, previous.per_fsync, strict=False)
+        per_fsync = [old if new == _IDLE and old >= 0 else new for new, old in pairs]
+        sample = sample._replace(members=previous.members, per_fsync=array("f", per_fsync))
+    if len(previous.groups) == len(sample.groups):
+        states = zip(previous.groups, sample.groups, strict=True)
+        sample = sample._replace(groups=tuple(old if old == new else new for old, new in states))
+    return sample
+
+
+def _time_ms(sample: Sample) -> int:
     return sample.unix_ms
 
 
 def _high(sample: Sample, group: int) -> int:
+    """Return the highest commit index of a group up to this sample; 0 for a group without a history."""
     return sample.high[group] if group < len(sample.high) else 0
 
 
 def _high_or_none(sample: Sample, group: int) -> int | None:
+    """Return the highest commit index of a group; None if the sample does not know its commit index."""
     known = group < len(sample.groups) and sample.groups[group][2] is not None
     return sample.high[group] if known else None

@@ -62,7 +62,7 @@ class Layout(NamedTuple):
 
 
 def layout(view: View, size: Size) -> Layout:
-    """Divide the height of a screen."""
+    """Divide the height of a screen. On a low screen the page keeps `PAGE_ROWS_MIN`, and the tabs go first."""
     has_tabs = (
         view.slide is None and size.width >= TABS_FROM.width and size.height >= TABS_FROM.height
     )
@@ -102,7 +102,7 @@ def compose(
     """Return the whole screen. The rows of the tabs and the footer are blank."""
     heights = heights or layout(view, size)
     width = size.width
-    parts: Sequence[Sequence[Row]] = (
+    sections: Sequence[Sequence[Row]] = (
         [header_row(picture, view, width)],
         [],
         page_rows(picture, view, Size(width, heights.page), beside) if heights.page else [],
@@ -112,7 +112,7 @@ def compose(
     )
     return tuple(
         fit(rows[y] if y < len(rows) else (), width)
-        for rows, height in zip(parts, heights, strict=True)
+        for rows, height in zip(sections, heights, strict=True)
         for y in range(height)
     )
 

@@ -43,6 +43,7 @@ def _in_cells(text: str) -> str:
 
 
 def _cells_of_character(found: re.Match[str]) -> str:
+    """Return a matched character with one character per cell, or "?" if it has no cell of its own."""
     character = found[0]
     size = get_character_cell_size(character)
     is_mark = unicodedata.category(character).startswith("M")
@@ -62,12 +63,12 @@ def _between(text: str, start: int, end: int) -> str:
     if cells(text) == len(text):
         return text[start:end]
     whole = _in_cells(text)
-    part = whole[start:end]
-    if part.startswith(_RIGHT_HALF):
-        part = " " + part[1:]
-    if part and whole.startswith(_RIGHT_HALF, end):
-        part = part[:-1] + " "
-    return part.replace(_RIGHT_HALF, "")
+    piece = whole[start:end]
+    if piece.startswith(_RIGHT_HALF):
+        piece = " " + piece[1:]
+    if piece and whole.startswith(_RIGHT_HALF, end):
+        piece = piece[:-1] + " "
+    return piece.replace(_RIGHT_HALF, "")
 
 
 def plain(row: Row) -> str:
@@ -108,10 +109,10 @@ def cut(row: Sequence[Span], start: int, end: int) -> Row:
     """Return the cells of a row from `start` to before `end`."""
     found: list[Span] = []
     x = 0
-    for text, name in row:
-        part = _between(text, max(0, start - x), max(0, end - x))
-        if part:
-            found.append((part, name))
+    for text, style in row:
+        piece = _between(text, max(0, start - x), max(0, end - x))
+        if piece:
+            found.append((piece, style))
         x += cells(text)
     return tuple(found)
 
@@ -146,7 +147,7 @@ def first_shown(chosen: int, count: int, room: int) -> int:
 
 
 def spread(left: Sequence[Span], right: Sequence[Span], width: int, style: str = "text") -> Row:
-    """Put one part at each end. The right one is never cut."""
+    """Return a row of `width` cells with `left` and `right` at its ends. If both do not fit, `left` is cut."""
     room = width - width_of(right)
     if room <= 0:
         return fit(right, width, style)
@@ -175,8 +176,11 @@ def wrapped(row: Sequence[Span], width: int, indent: int = 0) -> list[Row]:
         words = line.removeprefix(margin) if rows else line
         start = text.index(words, end)
         end = start + len(words)
-        if part := cut(row, *(x + text.startswith(_RIGHT_HALF, x) for x in (start, end))):
-            rows.append((*([(margin, "text")] if rows else []), *part))
+        # A cut must not fall into a wide character.
+        cut_start = start + 1 if text.startswith(_RIGHT_HALF, start) else start
+        cut_end = end + 1 if text.startswith(_RIGHT_HALF, end) else end
+        if piece := cut(row, cut_start, cut_end):
+            rows.append(((margin, "text"), *piece) if rows else piece)
     return rows
 
 

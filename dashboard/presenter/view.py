@@ -247,12 +247,15 @@ class View:
         return replace(self, page=page, tab=tab, scroll=0, sought=None)
 
     def with_slide(self, slide: Slide) -> View:
-        """Show a slide. The user's choice of view and page lasts until a slide asks for a change."""
-        asked_before = self.slide is not None and self.slide.large
-        large = self.large if slide.large == asked_before else slide.large
+        """Return this view with a slide. The page changes only if this slide asks for another one than the previous slide.
+
+        So a page that the user has opened stays open while the slides ask for the same.
+        """
+        was_large = self.slide is not None and self.slide.large
+        large = self.large if slide.large == was_large else slide.large
         view = replace(self, slide=slide, large=large)
         before = ("main", "") if self.slide is None else (self.slide.page, self.slide.only)
-        if (slide.page, slide.only) == before and slide.large == asked_before:
+        if (slide.page, slide.only) == before and slide.large == was_large:
             return view
         page: Page = "ring" if large and slide.page == "main" else slide.page
         return replace(view.turned_to(page), zoomed=False, messages=MessageView(only=slide.only))
@@ -281,7 +284,7 @@ def nodes_shown(frame: ClusterFrame, view: View, room: int) -> tuple[NodeFrame, 
     """Return the nodes that fit into this many rows. The selected one is always among them."""
     nodes = listed(frame)
     room = max(1, room)
-    place = next((at for at, part in enumerate(nodes) if part.node == view.selected), 0)
+    place = next((index for index, part in enumerate(nodes) if part.node == view.selected), 0)
     first = first_shown(place, len(nodes), room)
     return nodes[first : first + room]
 

@@ -30,6 +30,8 @@ INTERRUPTED: Final = 130
 STDIN: Final = 0
 STDOUT: Final = 1
 STDERR: Final = 2
+_TICKS_PER_PAINT_MAX: Final = 10
+"""Clocks and charts move even if nothing else changes."""
 _PAINT_AGAIN_S: Final = 0.02
 """A full terminal is asked again after this time."""
 
@@ -49,7 +51,7 @@ class DeckApp(StyledApp[int]):
         self._dialog: Dialog | None = None
         """The dialog that is on the screen."""
 
-    # ---- life ------------------------------------------------------------------------------
+    # ---- start and end ---------------------------------------------------------------------
 
     @override
     def get_default_screen(self) -> DeckScreen:
@@ -84,6 +86,7 @@ class DeckApp(StyledApp[int]):
                 pass
 
     def _leave_on(self, number: signal.Signals) -> None:
+        """End with the exit code that shells use for a signal."""
         self.exit(INTERRUPTED if number == signal.SIGINT else 128 + number)
 
     def on_unmount(self) -> None:
@@ -98,7 +101,7 @@ class DeckApp(StyledApp[int]):
         changed = self.controller.collect()
         if self.look.data_dir is not None:
             changed |= self.controller.read(self.look.data_dir)
-        if changed or self._ticks % 10 == 0:
+        if changed or self._ticks % _TICKS_PER_PAINT_MAX == 0:
             self.paint()
 
     def paint(self) -> None:
@@ -119,6 +122,7 @@ class DeckApp(StyledApp[int]):
             asyncio.get_running_loop().call_later(_PAINT_AGAIN_S, self._paint_late)
 
     def _paint_late(self) -> None:
+        """Try again to paint, after the terminal was full."""
         self._is_paint_due = False
         if self.is_running:
             self.paint()
@@ -170,28 +174,32 @@ class DeckApp(StyledApp[int]):
                 await self.pop_screen()
             if dialog is not None:
                 await self.push_screen(modals.modal_for(self.controller, dialog))
-        self._serve()
+        self._serve_requests()
         if self.look.data_dir is not None:
             self.controller.read(self.look.data_dir)
         self.paint()
 
     @override
     def simulate_key(self, key: str) -> None:
-        """Take a click on the footer. As a key, a late "u undo" could reach the menu and fill a disk."""
+        """Run the command of a clicked footer key.
+
+        Textual would post it as a key press. If a menu opened meanwhile, "u" (undo) would inject a
+        fault there.
+        """
         modals.clicked(self.screen_stack[0], lambda: self.controller.press(key))
 
-    def _serve(self) -> None:
-        """Do what only the app can do."""
+    def _serve_requests(self) -> None:
+        """Carry out the controller's requests that need the terminal or the app, such as a screenshot."""
         while self.controller.requests:
             request = self.controller.requests.pop(0)
             if request == "leave":
                 self.exit(0)
             elif request == "theme":
-                self._turn_theme()
+                self._next_theme()
             elif request == "redraw":
                 self.refresh(layout=True)
             elif request == "screenshot":
-                self._shoot()
+                self._save_screenshot()
             elif request == "scenario":
                 from dashboard.screen.scenario_file import write_scenario
 
@@ -229,13 +237,15 @@ class DeckApp(StyledApp[int]):
                     os.dup2(nothing.fileno(), descriptor)
             self._leave_on(signal.SIGHUP)
 
-    def _turn_theme(self) -> None:
+    def _next_theme(self) -> None:
+        """Switch to the next theme, unless colours are off."""
         if self.theme == "mono":
             self.controller.say("colours are turned off (NO_COLOR)")
         else:
             self.theme = THEMES[(THEMES.index(self.theme) + 1) % len(THEMES)]
 
-    def _shoot(self) -> None:
+    def _save_screenshot(self) -> None:
+        """Write the screen to an SVG file, and say where it is."""
         frame = self.controller.frame
         stamp = time.strftime("%H%M%S")
         name = f"raftdeck-{frame.name if frame else 'empty'}-{stamp}.svg"

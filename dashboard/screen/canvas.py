@@ -41,12 +41,13 @@ class Canvas(ScrollView, can_focus=False):
         if not width or not height:
             return
         has_bar = self.virtual_size.height > 0
-        rows = self._draw(Size(width - has_bar, height))
+        rows = self._draw(Size(width - 1 if has_bar else width, height))
         hidden = rows.hidden if isinstance(rows, Scrolled) else 0
-        if bool(hidden) != has_bar:
-            rows = self._draw(Size(width - bool(hidden), height))
+        needs_bar = hidden > 0
+        if needs_bar != has_bar:
+            rows = self._draw(Size(width - 1 if needs_bar else width, height))
         self.virtual_size = geometry.Size(0, height + hidden if hidden else 0)
-        self.show_vertical_scrollbar = hidden > 0  # at once, or it would miss the next keys
+        self.show_vertical_scrollbar = needs_bar  # at once, or it would miss the next keys
         before = self.rows
         self.rows = rows
         changed = [

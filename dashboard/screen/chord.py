@@ -67,7 +67,9 @@ def choices_for(
     for action in actions:
         key = action.key
         refusal = _refusal(action, part, frame)
-        other = next((c.name for c in found if c.key == key and not c.refused), None)
+        other = next(
+            (choice.name for choice in found if choice.key == key and not choice.refused), None
+        )
         if part is not None and other is not None and not refusal:
             refusal = f"{key} is {other}"
         effect = effect_of(action, frame.kind if frame else None) or action.help
@@ -95,8 +97,9 @@ def selector_for(action: Action, frame: ClusterFrame, node: int) -> str:
     nodes = [part.node for part in frame.around(node).nodes]
     if action.name != PARTITION or node not in nodes:
         return frame.names(node)
-    side = (nodes * 2)[nodes.index(node) :][: max(1, (len(nodes) - 1) // 2)]
-    return frame.names.join(side)
+    minority = max(1, (len(nodes) - 1) // 2)
+    start = nodes.index(node)
+    return frame.names.join([*nodes[start:], *nodes[:start]][:minority])
 
 
 def options_for(action: Action, frame: ClusterFrame | None) -> str:
@@ -105,14 +108,13 @@ def options_for(action: Action, frame: ClusterFrame | None) -> str:
     In a slow cluster, a fault of the usual length would end before a failover. So it gets the longest one.
     """
     is_timed = action.options.get("for_ms") and action.duration == "limit"
-    return (
-        f" --for {FOR_MS_MAX // 1000}s"
-        if is_timed and action.reversible and frame and is_slow(frame)
-        else ""
-    )
+    if is_timed and action.reversible and frame and is_slow(frame):
+        return f" --for {FOR_MS_MAX // 1000}s"
+    return ""
 
 
 def _lasts(action: Action, frame: ClusterFrame | None) -> str:
+    """Say how long a fault from the menu lasts: "for 5 s", "until undone", or nothing."""
     if options_for(action, frame):
         return "until undone"
     for_ms = action.options.get("for_ms")
@@ -126,7 +128,7 @@ def absence(frame: ClusterFrame, node: int) -> str:
 
 
 def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> ChordView:
-    """Return the content of the open chord for a target."""
+    """Return the content of the fault menu for one node."""
     if why := absence(frame, node):
         return ChordView(frame.names(node), why, ())
     part = frame.node(node)
@@ -134,7 +136,8 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
     pid = f" · pid {part.process.pid}" if part.process.pid else ""
     state = part.group(group)
     term = f" term {state.term}" if state is not None and part.fresh and part.knows("term") else ""
-    of = f" of {name}" if (name := part_of(frame, node)) else ""
+    part_name = part_of(frame, node)
+    of = f" of {part_name}" if part_name else ""
     target = f"{frame.names(node)}{of} {standing.noted}{term}{pid}"
     choices = [
         replace(choice, effect=f"splits {selector_for(action, frame, node)} from the other nodes")
@@ -149,8 +152,10 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
 
 
 def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> ChordView:
-    """Return the content of the open chord for the region of a node."""
-    view = chord_view(frame, node, group, [x for x in actions if x.name not in _FOR_ONE_NODE])
+    """Return the content of the fault menu for the whole region of a node."""
+    view = chord_view(
+        frame, node, group, [action for action in actions if action.name not in _FOR_ONE_NODE]
+    )
     if absence(frame, node) or not (region := frame.hardware.region(node)):
         return view
     nodes = frame.hardware.by_region(part.node for part in frame.nodes)[region]
@@ -158,9 +163,13 @@ def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Ac
         PARTITION: f"splits {region} from the other regions",
         "region": f"back to {frame.names(node)} alone",
     }
-    choices = tuple(replace(x, effect=effects.get(x.name, x.effect)) for x in view.choices)
+    choices = tuple(
+        replace(choice, effect=effects.get(choice.name, choice.effect)) for choice in view.choices
+    )
     danger = dangers(frame, group).get(region)
-    outlook = "" if danger is None else f"{danger} {region}" if danger else f"{region} may fail"
+    outlook = ""
+    if danger is not None:
+        outlook = f"{danger} {region}" if danger else f"{region} may fail"
     return ChordView(f"{REGION}{region} ({frame.names.join(nodes)})", outlook, choices)
 
 
@@ -182,6 +191,6 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
         return f"{words}: NO QUORUM"
     if (spare := spare_nodes(frame, group, others)) < 0:
         return f"{words}: TOO FEW ARE READY"
-    falls = ", and an election" if frame.leader(group) == node else ""
+    election = ", and an election" if frame.leader(group) == node else ""
     margin = f"{spare} more may fail" if spare else "no node to spare"
-    return f"{words}: {margin}{falls}"
+    return f"{words}: {margin}{election}"

@@ -108,18 +108,15 @@ class Controller:
             self.view = replace(self.view, speed=1.0)
 
     def part[Part](self, kind: type[Part]) -> Part:
-        """Return the part that keeps the state of time travel, faults, knobs or messages."""
-        return next(
-            one
-            for one in (self.travel, self.faults, self.tuning, self.messages)
-            if isinstance(one, kind)
-        )
+        """Return the component of this class: `TimeTravel`, `Faults`, `Tuning` or `Messages`."""
+        components = self.travel, self.faults, self.tuning, self.messages
+        return next(component for component in components if isinstance(component, kind))
 
     # ---- what is to be seen ----------------------------------------------------------------
 
     @property
     def features(self) -> frozenset[str]:
-        """Features that some keys need."""
+        """The conditions that hold now, out of those that a key can require with `Key.when`."""
         slide = self.view.slide
         found = {
             "act": self.faults.undo_list is not None and self.view.mode != "replay",
@@ -130,7 +127,7 @@ class Controller:
             and not self.view.listing,
             "replay": self.view.mode == "replay",
         }
-        return frozenset(name for name, there in found.items() if there)
+        return frozenset(name for name, holds in found.items() if holds)
 
     @property
     def picture(self) -> Picture:
@@ -143,7 +140,9 @@ class Controller:
         events, later = time.events_around
         epoch = min([span[0], *(event.unix_ms for event in events[:1])])
         if (earlier := self.messages.stage_frame) is not None:
-            events = events[: bisect_right(events, earlier.unix_ms, key=lambda x: x.unix_ms)]
+            events = events[
+                : bisect_right(events, earlier.unix_ms, key=lambda event: event.unix_ms)
+            ]
         return Picture(
             earlier or time.frame,
             time.history,
@@ -214,6 +213,7 @@ class Controller:
         )
 
     def _help(self) -> Help:
+        """Return the sections of the help: terms on the screen, keys, and faults. A search also covers the other pages."""
         found = [
             (title, [(" ".join(key.labels), key.help) for key in self.offered(keys) if key.keys])
             for title, keys in sections_on(self.view.helped, self.features).items()
@@ -230,11 +230,17 @@ class Controller:
         ]
         if not view.search:
             return sections
-        others = [(x.label, x.meaning) for x in all_terms() if x[:2] not in view.explained]
+        others = [
+            (term.label, term.meaning)
+            for term in all_terms()
+            if (term.label, term.meaning) not in view.explained
+        ]
         sections.append((ELSEWHERE, others))
         for page in PAGES.values():
             if page.name != view.helped and not self.refusal(page.opener):
-                keys = [(" ".join(x.labels), x.help) for x in self.offered(page.keys) if x.keys]
+                keys = [
+                    (" ".join(key.labels), key.help) for key in self.offered(page.keys) if key.keys
+                ]
                 sections.append((f"On the page {page.title}", keys))
         return searched(sections, view.search)
 
@@ -255,7 +261,7 @@ class Controller:
         return self._show_slide() or changed
 
     def _is_at_rest(self) -> bool:
-        """Tell whether the first page would look as before, except for what moves once a second."""
+        """Tell whether the first page can skip this frame, because nothing urgent has changed since the last call."""
         before = self._essence
         self._essence = None
         is_plain = self.view.page == "main" and self.view.mode == "live" and not self.view.large
@@ -293,7 +299,7 @@ class Controller:
         return True
 
     def _follow_run(self, shown: ClusterFrame) -> None:
-        """Drop what was read from another run of the cluster, or selected in it."""
+        """After a restart of the cluster, drop the files that were read and the selections of the earlier run."""
         if self._present_run not in (None, self.time.run):
             self.messages.forget_run()
         if self._shown_run not in (None, shown.supervisor_pid):
@@ -321,6 +327,7 @@ class Controller:
             self.view = replace(self.view, peer=known[-1])
 
     def _expire_notice(self) -> bool:
+        """Remove the notice once its time is over. Tell whether it was removed."""
         if self.view.notice and self.clock_ms() > self._notice_until_ms:
             self.view = replace(self.view, notice="")
             return True
@@ -340,16 +347,15 @@ class Controller:
         return [key for keys in sections_on(self.view.page, self.features).values() for key in keys]
 
     def offered(self, keys: Iterable[Key]) -> tuple[Key, ...]:
-        """Return those of some commands that work here."""
+        """Return the commands among `keys` that are not refused, with help texts for this kind of node."""
         usable = tuple(key for key in keys if not self.refusal(key))
         return keys_for(self.kind, usable)
 
     def refusal(self, key: Key) -> str:
         """Say why a command cannot work here; empty if it can."""
         if key.when == "act" and "act" not in self.features:
-            what = (
-                "faults are disabled" if key.keys in ("x", "u") else [*key.labels, key.command][0]
-            )
+            name = key.labels[0] if key.labels else key.command
+            what = "faults are disabled" if key.keys in ("x", "u") else name
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"
             return f"{what}: this dashboard is read-only"
@@ -365,12 +371,13 @@ class Controller:
 
     def _page_hint(self, name: str) -> str:
         """Say on which page a key works; empty if it works on none."""
+        if name in SELECTING:
+            return ""
         for page in PAGES.values():
-            if name not in SELECTING:
-                for key in self.offered(page.keys):
-                    if name in key.names and not self.refusal(page.opener):
-                        label = key.labels[key.names.index(name)]
-                        return f"{label} ({key.command}) works on the page {page.title}, which {page.opener.labels[0]} opens"
+            for key in self.offered(page.keys):
+                if name in key.names and not self.refusal(page.opener):
+                    label = key.labels[key.names.index(name)]
+                    return f"{label} ({key.command}) works on the page {page.title}, which {page.opener.labels[0]} opens"
         return ""
 
     def run(self, key: Key) -> None:
@@ -438,7 +445,7 @@ class Controller:
             self.view = replace(view, page="ring", large=True, zoomed=False)
 
     def neighbour(self, node: int, step: int) -> int:
-        """Return the node beside another."""
+        """Return the node `step` places after `node` in the list, wrapping around at its ends."""
         known = [part.node for part in listed(self.frame)] if self.frame else [node]
         place = known.index(node) if node in known else 0
         return known[(place + step) % len(known)]

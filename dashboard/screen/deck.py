@@ -33,7 +33,7 @@ class Deck(Protocol):
 
     @property
     def features(self) -> frozenset[str]:
-        """Features that some keys need."""
+        """The conditions that hold now, out of those that a key can require with `Key.when`."""
 
     @property
     def frame(self) -> ClusterFrame | None:
@@ -59,7 +59,7 @@ class Deck(Protocol):
         """Return the words and signs that are on the screen now, with their meanings."""
 
     def part[Part](self, kind: type[Part]) -> Part:
-        """Return the part that keeps the state of time travel, faults or messages."""
+        """Return the component of this class: `TimeTravel`, `Faults`, `Tuning` or `Messages`."""
 
     def say(self, text: str) -> None:
         """Show a line for some seconds."""
@@ -83,7 +83,7 @@ class Deck(Protocol):
         """Open the large view, or return to the page before it."""
 
     def neighbour(self, node: int, step: int) -> int:
-        """Return the node beside another."""
+        """Return the node `step` places after `node` in the list, wrapping around at its ends."""
 
     def select(self, node: int) -> None:
         """Select a node, as a click does."""

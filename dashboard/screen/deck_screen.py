@@ -31,6 +31,8 @@ _ALWAYS: Final = ("help", "leave")
 SHORTCUTS_FROM: Final = 100
 """A narrower footer offers only to kill a running node, and to restart a dead one."""
 _MENU: Final = "fault menu"
+_KEY_SPACING_CELLS: Final = 3
+"""The spaces before, within and after an item of the footer."""
 CSS: Final = """
 DeckScreen { overflow: hidden; }
 #header, #tabs, #timeline { height: 1; }
@@ -56,11 +58,12 @@ class KeyFooter(Footer):
 
     @override
     async def recompose(self) -> None:
-        """Each key watches `compact`, and Textual forgets removed watchers only when that changes."""
+        """Rebuild the footer if its keys have changed."""
         if (keys := [*self.screen.active_bindings.items()]) == self._shown:
             return
         self._shown = keys
         await super().recompose()
+        # Each key watches `compact`, and Textual forgets removed watchers only when that changes.
         self.mutate_reactive(Footer.compact)
 
 
@@ -92,7 +95,11 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._shortcuts: tuple[tuple[str, str], ...] = ()
 
     def _page_rows(self, size: Size) -> tuple[Row, ...]:
-        """Draw for the planned height. The widget gets it a moment later, and the picture would twitch."""
+        """Draw the open page at the height that the layout has planned.
+
+        The widget gets that height a moment later, so drawing for its present size would make the
+        picture twitch.
+        """
         deck = self._deck
         height = self._heights.page if self._heights else 0
         return page_rows(
@@ -130,6 +137,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 page.scroll_to(y=deck.view.scroll, animate=False, immediate=True, force=True)
 
     def _arrange(self) -> None:
+        """Give each widget its height, and update the tabs and the footer if what they show has changed."""
         deck = self._deck
         view = self._deck.view
         size = Size(*self.app.size)
@@ -137,9 +145,9 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         if (heights := layout(view, size)) != self._heights:
             self._heights = heights
             for name, height in heights._asdict().items():
-                part = self.get_child_by_id(name)
-                part.display = height > 0
-                part.styles.height = height
+                widget = self.get_child_by_id(name)
+                widget.display = height > 0
+                widget.styles.height = height
         playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
         shortcuts = self._shortcuts
         self._shortcuts = (
@@ -154,9 +162,10 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             self._reword_footer()
 
     def _reword_footer(self) -> None:
-        """Keep the footer's widgets if it keeps its keys. New ones would delay each move of the selection."""
+        """Update the footer's words in place if its keys are the same. New widgets would delay each move of the selection."""
         words = {
-            x.binding.key_display: x.binding.description for x in self.active_bindings.values()
+            active.binding.key_display: active.binding.description
+            for active in self.active_bindings.values()
         }
         shown: list[Any] = list(self.get_child_by_id("footer").children)
         if [getattr(key, "key_display", None) for key in shown] != list(words):
@@ -168,12 +177,14 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 key.description = word
 
     def _show_tabs(self, width: int) -> None:
+        """Show the tabs of the available pages, with wider gaps and their keys if there is room."""
         shown = self._deck.tabs
         spare = (width - sum(len(PAGES[name].title) for name in shown)) // max(1, len(shown))
         for tab, page in zip(self._tabs.query(Tab), PAGES.values(), strict=True):
             tab.display = page.name in shown
-            tab.styles.padding = 0, int(spare >= TAB_GAPS_FROM)
-            tab.styles.margin = 0, 0, 0, int(spare < TAB_GAPS_FROM)
+            has_wide_gaps = spare >= TAB_GAPS_FROM
+            tab.styles.padding = (0, 1) if has_wide_gaps else (0, 0)
+            tab.styles.margin = (0, 0, 0, 0) if has_wide_gaps else (0, 0, 0, 1)
             hint = f"{page.opener.labels[0]} " if spare >= TAB_KEYS_FROM else ""
             if tab.label_text != hint + page.title:
                 tab.label = Content.assemble((hint, "bold $primary"), page.title)
@@ -183,27 +194,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     @override
     def active_bindings(self) -> dict[str, ActiveBinding]:
         """The bindings for the footer: those of the open page first, and as many as fit whole."""
-        deck = self._deck
         bound = super().active_bindings
-        keys = [key for key in deck.offered(deck.keys) if key.keys and self._word(key)]
-        for menu in [key for key in keys if key.command == _MENU]:
-            place = keys.index(menu) + 1
-            keys[place:place] = (
-                replace(menu, keys=f"{menu.names[0]}{second} {menu.names[0]}", footer=words)
-                for second, words in self._shortcuts[
-                    : 1 if self.app.size.width < SHORTCUTS_FROM else None
-                ]
-            )
-        room = self.app.size.width
-        shown = []
-        # These wait for room: the keys that the tabs name, and beside a shortcut the one that opens a node.
-        waiting = {PAGES[name].opener.command for name in deck.tabs}
-        if self._shortcuts and room < SHORTCUTS_FROM:
-            waiting |= {key.command for key in keys if key.names[0] == "enter"}
-        for key in sorted(keys, key=lambda x: (x.command not in _ALWAYS, x.command in waiting)):
-            if (cells := len(key.labels[0] + self._word(key)) + 3) <= room:
-                room -= cells
-                shown.append(key)
+        shown = self._fitting(self._footer_keys())
         found = {}
         for key in sorted(shown, key=lambda key: (key.command in _ALWAYS, key.command != "back")):
             # A click on a shortcut opens the menu. The footer shows only one binding of each action.
@@ -218,7 +210,41 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             found[key.names[0]] = active._replace(binding=binding)
         return found
 
+    def _footer_keys(self) -> list[Key]:
+        """Return the commands with a word for the footer. The fault menu is followed by its shortcuts."""
+        is_narrow = self.app.size.width < SHORTCUTS_FROM
+        shortcuts = self._shortcuts[:1] if is_narrow else self._shortcuts
+        keys: list[Key] = []
+        for key in self._deck.offered(self._deck.keys):
+            if not (key.keys and self._word(key)):
+                continue
+            keys.append(key)
+            if key.command == _MENU:
+                first = key.names[0]
+                for second, words in shortcuts:
+                    keys.append(replace(key, keys=f"{first}{second} {first}", footer=words))
+        return keys
+
+    def _fitting(self, keys: list[Key]) -> list[Key]:
+        """Return the commands that fit into the footer. Help and quit get their room first."""
+        room = self.app.size.width
+        # These come last: the keys that the tabs name, and beside a shortcut the one that opens a node.
+        optional = {PAGES[name].opener.command for name in self._deck.tabs}
+        if self._shortcuts and room < SHORTCUTS_FROM:
+            optional |= {key.command for key in keys if key.names[0] == "enter"}
+        by_priority = sorted(
+            keys, key=lambda key: (key.command not in _ALWAYS, key.command in optional)
+        )
+        shown = []
+        for key in by_priority:
+            cells = len(key.labels[0] + self._word(key)) + _KEY_SPACING_CELLS
+            if cells <= room:
+                room -= cells
+                shown.append(key)
+        return shown
+
     def _word(self, key: Key) -> str:
+        """Return a command's word in the footer for the present mode; empty if the footer leaves it out."""
         view = self._deck.view
         tour = self._deck.tour
         if key.when == "demo" and tour and tour.is_over:
@@ -232,11 +258,13 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     # ---- the mouse -------------------------------------------------------------------------
 
     def _tab_chosen(self, name: Page | Literal[""]) -> None:
+        """Open the page of a clicked tab."""
         if name and name != self._deck.view.page:
             self._deck.run(PAGES[name].opener)
             self.paint()
 
     def _scrolled(self, y: float) -> None:
+        """Follow the scroll bar: draw the page from the row to which the user has moved it."""
         deck = self._deck
         if isinstance(self.page.rows, Scrolled) and deck.view.scroll != round(y):
             deck.view = replace(deck.view, scroll=round(y))
@@ -285,6 +313,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._wheel(-1)
 
     def _wheel(self, step: int) -> None:
+        """Let the open page move its selection by a step of the mouse wheel."""
         if (move := PAGES[self._deck.view.page].wheel) is not None:
             move(self._deck, step)
             self.paint()

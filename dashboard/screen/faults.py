@@ -54,7 +54,7 @@ class Faults:
 
     @property
     def keyed(self) -> Sequence[Action]:
-        """Those that have a key in the menu."""
+        """The usable verbs that have a key in the fault menu."""
         return [action for action in self.usable if action.key]
 
     @property
@@ -91,7 +91,7 @@ class Faults:
             deck.press("G")  # a fault affects the present, so show the present
 
     def choose(self, key: str) -> None:
-        """Take a key in the menu."""
+        """Handle a key in the fault menu: change its target or its page, close it, or inject the key's fault."""
         deck = self._deck
         menu = self._deck.dialog
         assert isinstance(menu, Menu)
@@ -109,10 +109,10 @@ class Faults:
             return
         deck.dialog = None
         node = menu.node
-        if (
-            key in ("escape", "x", "ctrl+c", "ctrl+q", "q")
-            or (frame := deck.source.latest()) is None
-        ):
+        if key in ("escape", "x", "ctrl+c", "ctrl+q", "q"):
+            return
+        frame = deck.source.latest()
+        if frame is None:
             return
         if why := absence(frame, node):
             deck.say(why)
@@ -131,7 +131,7 @@ class Faults:
         """Run a verb, after a question if nothing undoes it."""
         if why := verb_refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
-        elif action.name == DECLARED and self._lasts(selector):
+        elif action.name == DECLARED and self._is_endless(selector):
             action = replace(action, undone_by=None)
             text = "The recipe gives this fault no end, so it cannot be undone."
             run = partial(self.act, action, selector, cause)
@@ -146,10 +146,11 @@ class Faults:
         else:
             self.act(action, selector, cause)
 
-    def _lasts(self, words: str) -> bool:
-        """Tell whether the words of `node fault` name a fault without an end."""
+    def _is_endless(self, words: str) -> bool:
+        """Tell whether `words` ("SELECTOR NAME …") name a declared fault that has no end."""
         declared = self._deck.frame.declared if self._deck.frame else ()
-        return any(one.name in words.split()[1:2] and not one.has_end for one in declared)
+        name = words.split()[1:2]
+        return any(fault.name in name and not fault.has_end for fault in declared)
 
     def act(self, action: Action, selector: str, cause: str, *, undoing: bool = False) -> None:
         """Run a verb now. The events show `cause`."""
@@ -162,7 +163,11 @@ class Faults:
         known = [part.node for part in self._deck.frame.nodes] if self._deck.frame else []
         words = set(map(self._deck.names.renamed, selector.partition(" ")[0].split(",")))
         regions = self._deck.frame.hardware.regions_of(known) if self._deck.frame else {}
-        named = [x for x in known if words & {self._deck.names(x), REGION + regions.get(x, "")}]
+        named = [
+            node
+            for node in known
+            if words & {self._deck.names(node), REGION + regions.get(node, "")}
+        ]
         step = UndoStep(now, now, tuple(named or known), cause)
         self.undo_list.begin(action, selector, step, undoing=undoing)
         self._deck.say(f"{action.name} {selector} …")
@@ -175,13 +180,13 @@ class Faults:
         deck = self._deck
         latest = self._deck.source.latest()
         pid = latest.supervisor_pid if latest else 0
-        told = self.undo_list.finish(deck.clock_ms(), deck.names, supervisor_pid=pid)
-        for words in told:
+        notices = self.undo_list.finish(deck.clock_ms(), deck.names, supervisor_pid=pid)
+        for words in notices:
             self._deck.say(words)
         while self._undos and not self.undo_list.awaits_fault:
             self._undos -= 1
             self._undo_last(self.undo_list)
-        return bool(told)
+        return bool(notices)
 
     def undo(self) -> None:
         """Undo the cluster's newest standing fault."""
@@ -189,6 +194,7 @@ class Faults:
         self.collect()
 
     def _undo_last(self, undo_list: UndoList) -> None:
+        """Undo the newest fault that is still active: end it, or run its opposite verb."""
         last = undo_list.take_standing(self._deck.source.latest())
         if last is None:
             self._deck.say("there is nothing to undo")

@@ -70,6 +70,7 @@ class Film:
         return "\n".join(self._coloured(row) for row in rows)
 
     def _coloured(self, row: Row) -> str:
+        """Return a row as text with the theme's escape sequences."""
         return "".join(
             style_of(self._theme, name).render(text, color_system=ColorSystem.TRUECOLOR)
             for text, name in row

@@ -51,9 +51,9 @@ def verb_refusal(action: Action, kind: NodeKind) -> str:
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
     usable = tuple(action for action in actions if not verb_refusal(action, kind))
-    groups = {one.group for one in usable if not one.ends_faults}
-    usable = tuple(one for one in usable if one.group in groups)
+    groups = {verb.group for verb in usable if not verb.ends_faults}
+    usable = tuple(verb for verb in usable if verb.group in groups)
     if kind.exposes_timers:
         return usable
     words = "its messages wait, but its timers keep running"
-    return tuple(replace(one, effect=words) if one.name == HOLD else one for one in usable)
+    return tuple(replace(verb, effect=words) if verb.name == HOLD else verb for verb in usable)

@@ -20,5 +20,6 @@ def layout_hint(typed: str) -> str:
 
 
 def _is_foreign(letter: str) -> bool:
+    """Tell whether a character is a letter or an accent of a script other than Latin."""
     is_letter = unicodedata.category(letter)[0] in "LM"
     return is_letter and not letter.isascii() and "LATIN" not in unicodedata.name(letter, "")

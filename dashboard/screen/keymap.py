@@ -33,6 +33,7 @@ PAGES: Final[dict[Page, PageSpec]] = {
 
 
 def _select_leader(deck: Deck) -> None:
+    """Select the leader of the shown group, or say why there is none."""
     if deck.leader is None:
         why = deck.frame and why_leader_unknown(deck.frame, deck.view.group)
         deck.say(why or "there is no leader to select")
@@ -41,10 +42,12 @@ def _select_leader(deck: Deck) -> None:
 
 
 def _open_palette(deck: Deck) -> None:
+    """Open the command palette for the selected node."""
     deck.dialog = Palette(deck.view.selected)
 
 
 def _turn_slide(deck: Deck, step: int) -> None:
+    """Move by `step` slides, and show the cluster as it was at that slide. After the last slide, leave."""
     assert deck.slides is not None
     if step > 0:
         deck.part(TimeTravel).keep_present()  # the next slide may replace the cluster
@@ -68,6 +71,7 @@ def go_to_slide(deck: Deck, number: int) -> None:
 
 
 def _list_slides(deck: Deck) -> None:
+    """Open the palette with the list of slides."""
     deck.dialog = Palette(deck.view.selected, "slide ")
 
 

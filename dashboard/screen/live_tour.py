@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 JOIN_TIMEOUT_S: Final = 60.0
 """As long as the last answers of a demo may take (`cluster.testing.kinds.built_in.demo.conduct`)."""
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 SHOWN_S: Final = 2.5
 """How long the result of a step is shown before the next one is announced."""
 STRETCH: Final = 3
@@ -45,10 +45,10 @@ class LiveTour:
         self._seconds = seconds
         self._changed = threading.Condition()
         self._stopping = False
-        self._hurry = False
+        self._skips_wait = False
         self._paused = False
         self._waiting_s: float | None = None
-        self._words = "the cluster is being written to"
+        self._announcement = "the cluster is being written to"
         self._verdict: TourStatus | None = None
         self._writer: DemoWriter | None = None
         self._waves: Waves | None = None
@@ -66,10 +66,10 @@ class LiveTour:
         """The next step, and its reason."""
         with self._changed:
             if self._paused and self._verdict is None:
-                return f"TOUR PAUSED, p resumes the tour  next: {self._words}"
+                return f"TOUR PAUSED, p resumes the tour  next: {self._announcement}"
             if self._waiting_s is None:
-                return self._words
-            return f"in {math.ceil(self._waiting_s)} s: {self._words}"
+                return self._announcement
+            return f"in {math.ceil(self._waiting_s)} s: {self._announcement}"
 
     @property
     def verdict(self) -> TourStatus | None:
@@ -95,7 +95,7 @@ class LiveTour:
         """Do the next step now."""
         self._revive_waves()
         with self._changed:
-            self._hurry = True
+            self._skips_wait = True
             self._paused = False
             self._changed.notify_all()
 
@@ -113,6 +113,7 @@ class LiveTour:
             self._paused = True
 
     def _revive_waves(self) -> None:
+        """Tell the waves of load that the user is active, so that they go on."""
         if self._waves is not None:
             self._waves.revive()
 
@@ -127,6 +128,7 @@ class LiveTour:
     # ---- the thread ------------------------------------------------------------------------
 
     def _work(self) -> None:
+        """Run the tour in this thread. An error ends it, and is shown unless the user has stopped the tour."""
         from cluster.emulator.local import LocalCluster
         from cluster.testing.kinds.built_in.demo.conduct import Demo
 
@@ -144,6 +146,7 @@ class LiveTour:
             cluster.close()
 
     def _conduct(self, run: Demo) -> None:
+        """Play the tour's steps and check the result. After a pass, keep the load running until the user leaves."""
         self._writer = run.writer
         self._waves = run.waves
         has_waves = not run.cluster.spec.slow
@@ -153,7 +156,7 @@ class LiveTour:
             if self._stopping:
                 run.writer.finish(0)
                 return
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         self._finish(run)
         if has_waves and self.report is not None and self.report.verdict == "pass":
             run.waves.start()  # after another verdict, the logs are evidence and must stay
@@ -166,25 +169,26 @@ class LiveTour:
     def _count_down(self, words: str, seconds: float) -> None:
         """Show the last result, announce the next step, and wait until it is due. A pause stops the clock."""
         with self._changed:
-            self._hurry = False
-            self._changed.wait_for(lambda: self._stopping or self._hurry, self._result_s)
-            self._words = words
-            self._hurry = False
+            self._skips_wait = False
+            self._changed.wait_for(lambda: self._stopping or self._skips_wait, self._result_s)
+            self._announcement = words
+            self._skips_wait = False
             self._result_s = SHOWN_S
-            while not self._stopping and not self._hurry and (seconds > 0 or self._paused):
+            while not self._stopping and not self._skips_wait and (seconds > 0 or self._paused):
                 self._waiting_s = seconds
                 before = time.monotonic()
-                self._changed.wait(LOOK_S)
+                self._changed.wait(POLL_S)
                 if not self._paused:
                     seconds -= time.monotonic() - before
             self._waiting_s = None
 
     def _say(self, words: str) -> None:
+        """Set the caption."""
         with self._changed:
-            self._words = words.strip()
+            self._announcement = words.strip()
 
     def _finish(self, run: Demo) -> None:
-        """Stop writing, end all faults, read everything back, and judge."""
+        """Stop writing, end all faults, read everything back, and show the verdict."""
         self.report = report = run.finish()
         acked = len(report.acknowledged.digests)
         lost = len(report.findings.lost)

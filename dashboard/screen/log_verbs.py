@@ -28,25 +28,37 @@ def run(deck: Deck, verb: str, typed: str = "") -> None:
     count = _PARTITIONS[verb]
     has_name = bool(words) and (len(words) != count or not words[0].isdecimal())
     name, numbers = (words[0], words[1:]) if has_name else ("", words)
-    if len(numbers) not in (0, count) or not all(x.isdecimal() and len(x) < 10 for x in numbers):
+    if len(numbers) not in (0, count) or not all(
+        number.isdecimal() and len(number) < 10 for number in numbers
+    ):
         deck.say(f"write it as: {HELP[verb].partition(': ')[2]}")
     else:
         deck.part(Tuning).call(partial(_change, verb, name, [*map(int, numbers)]))
 
 
 def _change(verb: str, name: str, numbers: list[int], cluster: LocalCluster) -> str:
+    """Seal, split or merge partitions of a log, and record it as an event. Return that event's text.
+
+    Without a name, the default log is used. Without numbers, split takes the widest partition and
+    merge the first two.
+    """
     with Admin(cluster.endpoints()) as admin:
-        log = admin.log(name) if name else _usual_log(admin)
+        log = admin.log(name) if name else _default_log(admin)
         if verb == "seal":
-            epochs = {x.now.term for x in admin.seal(log.name, _open(log)).values()}
+            epochs = {
+                sealed.now.term for sealed in admin.seal(log.name, _open_partitions(log)).values()
+            }
             text = f"sealed {log.name}; new epoch: {', '.join(map(str, sorted(epochs)))}"
         elif verb == "split":
-            widest = max(_open(log), key=lambda x: log.partitions[x].high - log.partitions[x].low)
+            widest = max(
+                _open_partitions(log),
+                key=lambda number: log.partitions[number].high - log.partitions[number].low,
+            )
             (old,) = numbers or [widest]
             count = len(admin.split(log.name, old).partitions)
             text = f"split partition {old} of {log.name} into {count - 2} and {count - 1}"
         else:
-            if len(pair := numbers or _open(log)[:2]) < 2:
+            if len(pair := numbers or _open_partitions(log)[:2]) < 2:
                 raise LogError(f"{log.name} has only one open partition; split it first")
             count = len(admin.merge(log.name, pair[0], pair[1]).partitions)
             text = f"merged partitions {pair[0]} and {pair[1]} of {log.name} into {count - 1}"
@@ -55,7 +67,8 @@ def _change(verb: str, name: str, numbers: list[int], cluster: LocalCluster) -> 
     return text
 
 
-def _usual_log(admin: Admin) -> LogSpec:
+def _default_log(admin: Admin) -> LogSpec:
+    """Return the log that a verb means by default: the load's, or the only one."""
     logs = {log.name: log for log in admin.logs()}
     if not logs:
         raise LogError("there is no log; set the load type to records, and start the load")
@@ -64,9 +77,9 @@ def _usual_log(admin: Admin) -> LogSpec:
     return logs.get(LOG) or next(iter(logs.values()))
 
 
-def _open(log: LogSpec) -> list[int]:
+def _open_partitions(log: LogSpec) -> list[int]:
     """Return the numbers of the open partitions, in the order of their keys."""
-    numbers = (number for number, x in enumerate(log.partitions) if not x.closed)
+    numbers = (number for number, partition in enumerate(log.partitions) if not partition.closed)
     return sorted(numbers, key=lambda number: log.partitions[number].low)
 
 

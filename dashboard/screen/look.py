@@ -51,12 +51,18 @@ class StyledApp[Result](TerminalApp[Result], inherit_bindings=False):
 
 
 class _Ascii(LineFilter):
+    """Replaces the signs of every widget by ASCII, for terminals without Unicode."""
+
     @override
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
-        return [one._replace(text=plain(ascii_row(((one.text, ""),)))) for one in segments]
+        """Return a line's segments in ASCII, with the same widths."""
+        return [
+            segment._replace(text=plain(ascii_row(((segment.text, ""),)))) for segment in segments
+        ]
 
 
 def _theme(name: str) -> Theme:
+    """Build Textual's theme from our styles, so that its widgets match the pages."""
     if name == "mono":
         styles = dict.fromkeys(("block-cursor-text-style", "input-cursor-text-style"), "reverse")
         colours = dict.fromkeys(("ansi-background", "ansi-foreground", "dim"), "ansi_default")
@@ -70,8 +76,8 @@ def _theme(name: str) -> Theme:
             variables=styles | colours,
         )
 
-    def colour(style: str, part: str = "color") -> str:
-        return str(getattr(style_of(name, style), part).name)
+    def colour(style: str, attribute: str = "color") -> str:
+        return str(getattr(style_of(name, style), attribute).name)
 
     ground = BACKGROUNDS[name]
     variables = {

@@ -131,10 +131,11 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
             clicked(self, self._cancel)
 
     def _cancel(self) -> None:
+        """Close the prompt without an answer."""
         self._deck.dialog = None
 
     async def take(self, event: events.Key) -> None:
-        """Handle a key."""
+        """Handle a key: cancel, accept the text, or edit it."""
         if event.key in _CANCEL:
             self._cancel()
         elif event.key == "enter":
@@ -175,7 +176,7 @@ class QuestionScreen(ModalScreen[None], inherit_bindings=False):
         clicked(self, partial(self._deck.answer, event.button.id or "escape"))
 
     async def take(self, event: events.Key) -> None:
-        """Handle a key."""
+        """Answer the question with a key."""
         self._deck.answer(event.key)
 
 
@@ -220,7 +221,7 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
             clicked(self, partial(self._deck.faults.choose, key))
 
     async def take(self, event: events.Key) -> None:
-        """Handle a key."""
+        """Pass a key to the fault menu: its character, or else its name."""
         self._deck.faults.choose((event.is_printable and event.character) or event.key)
 
 
@@ -276,10 +277,11 @@ class PaletteScreen(CommandPalette):
             clicked(self, event.option.hit.command)
 
     def _cancel(self) -> None:
+        """Close the palette."""
         self.deck.dialog = None
 
     async def take(self, event: events.Key) -> None:
-        """Handle a key."""
+        """Handle a key: cancel, run or complete the command, move in the list, or edit the text."""
         line = self.query_one(Input)
         if event.key in _CANCEL:
             self._cancel()

@@ -21,7 +21,7 @@ def slower(deck: Deck) -> None:
         return
     elif frame.held():
         deck.say(_HOW_TO_STEP)
-    elif _has_knob(frame) and not _is_slow(frame):
+    elif _has_slow_motion(frame) and not _is_slow(frame):
         deck.part(Tuning).change({"slow": True})
         deck.say("slow motion: each message takes half a second; < holds them, > is full speed")
     else:
@@ -36,7 +36,7 @@ def faster(deck: Deck) -> None:
         return
     elif frame.held():
         _act(deck, "net-release", ">")
-    elif _has_knob(frame) and _is_slow(frame):
+    elif _has_slow_motion(frame) and _is_slow(frame):
         deck.part(Tuning).change({"slow": False})
         deck.say("full speed")
     else:
@@ -59,15 +59,18 @@ def _present(deck: Deck, key: str) -> ClusterFrame | None:
     return deck.source.latest()
 
 
-def _has_knob(frame: ClusterFrame) -> bool:
+def _has_slow_motion(frame: ClusterFrame) -> bool:
+    """Tell whether this cluster can be put into slow motion."""
     return frame.knobs is not None and "slow" in frame.kind.knobs
 
 
 def _is_slow(frame: ClusterFrame) -> bool:
+    """Tell whether the cluster is in slow motion."""
     return frame.knobs is not None and frame.knobs.slow
 
 
 def _act(deck: Deck, name: str, key: str) -> None:
+    """Run the verb `name` on all nodes. The events name the pressed `key` as its cause."""
     faults = deck.part(Faults)
     action = next(action for action in faults.actions if action.name == name)
     faults.ask_or_act(action, "all", f"you ({key})")

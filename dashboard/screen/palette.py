@@ -86,21 +86,23 @@ def _slides(deck: Controller, typed: str) -> list[Entry]:
     first, *words = typed.lower().split() or [""]
     if deck.slides is None or first != "slide" or words in (["next"], ["back"]):
         return []
-    return [
-        Entry(f"slide {n}", text, partial(go_to_slide, deck, n), words == [str(n)], acts=True)
-        for n, text in enumerate(deck.slides.outline, 1)
-        if all(w == str(n) if w.isdecimal() else w in text.lower() for w in words)
-    ]
+    entries = []
+    for number, text in enumerate(deck.slides.outline, 1):
+        if all(word == str(number) if word.isdecimal() else word in text.lower() for word in words):
+            go_there = partial(go_to_slide, deck, number)
+            is_typed = words == [str(number)]
+            entries.append(Entry(f"slide {number}", text, go_there, is_typed, acts=True))
+    return entries
 
 
 def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[Key]]) -> list[Key]:
-    """Return the commands that the open page lacks. Each opens its own page first."""
+    """Return the commands of the other pages, changed so that each opens its page first. `keep` filters keys."""
     taken = {key.command for key in deck.keys}
     return [
         replace(
             key,
             keys="",
-            command=key.command + (" message" if key.command in _ALSO_VERBS else ""),
+            command=f"{key.command} message" if key.command in _ALSO_VERBS else key.command,
             help=f"{page.title}: {key.help}",
             run=partial(_run_on, deck, page, key),
         )
@@ -112,6 +114,7 @@ def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[K
 
 
 def _run_on(deck: Controller, page: PageSpec, key: Key, _: Deck) -> None:
+    """Open a page, and run one of its commands."""
     deck.run(page.opener)
     if deck.view.page == page.name:  # a browser tab may refuse the page
         deck.run(key)
@@ -120,6 +123,7 @@ def _run_on(deck: Controller, page: PageSpec, key: Key, _: Deck) -> None:
 def _matches(
     deck: Controller, typed: str, actions: Sequence[Action], keys: Sequence[Key]
 ) -> list[Entry]:
+    """Return every command, verb and knob that matches the text: exact matches first, then those that begin with it."""
     words = typed.lower().split()
     text = " ".join(words)
     commands: dict[str, Entry] = {}
@@ -135,6 +139,7 @@ def _matches(
 
 
 def _with_value(deck: Controller, typed: str) -> list[Entry]:
+    """Match a command that takes a value, such as "node add 2", "group 3", "seek 1:30" or "mark here"."""
     first, _, rest = typed.strip().partition(" ")
     first = first.lower()
     rest = rest.strip()
@@ -157,8 +162,9 @@ def _knobs(deck: Controller, typed: str) -> list[Entry]:
     """Match "sync naive", "tune --writers 1 --wait-ms 10", or the beginning of a knob's name or label."""
     text = " ".join(typed.split())
     rest = re.sub(r"^tune\b ?", "", text, flags=re.IGNORECASE)
-    second = [*text.lower().split(), "", ""][1] if text.lower().startswith("disk ") else ""
-    if second.isalpha() and second != "none":  # "disk slow n1" is a fault, and no value of the knob
+    first, second, *_ = *text.lower().split(), "", ""
+    if first == "disk" and second.isalpha() and second != "none":
+        # "disk slow n1" is a fault, and not a value of the knob.
         return []
     if changes := typed_changes(rest):
         help = " ".join(KNOBS[name].help for name in changes)
@@ -188,30 +194,34 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
     node = deck.dialog.node if isinstance(deck.dialog, Palette) else deck.view.selected
     selector = " ".join(rest) or deck.names(node)
     regions = (
-        deck.frame.hardware.by_region(x.node for x in deck.frame.nodes)
+        deck.frame.hardware.by_region(part.node for part in deck.frame.nodes)
         if deck.frame and first
         else {}
     )
     if regions and not rest and first.partition(":")[0] == REGION[:-1]:
         verbs = "kill", "start", "partition"
-        offered = (x for verb in verbs for x in _verbs(deck, f"{verb} {REGION}", actions))
-        return [x for x in offered if first in x.name]
-    begun = [REGION + x for x in regions if f"{REGION}{x}".startswith(" ".join(rest))]
-    selectors = dict.fromkeys(begun if rest and begun else [selector, *begun])
+        offered = (entry for verb in verbs for entry in _verbs(deck, f"{verb} {REGION}", actions))
+        return [entry for entry in offered if first in entry.name]
+    region_selectors = [
+        REGION + region for region in regions if f"{REGION}{region}".startswith(" ".join(rest))
+    ]
+    selectors = dict.fromkeys(
+        region_selectors if rest and region_selectors else [selector, *region_selectors]
+    )
     same_word = [action.name for action in actions if action.word == first]
     # `loss` is enough for net-loss.
     named = same_word[0] if len(same_word) == 1 else first
     return [
         Entry(
-            f"{action.name} {each}",
+            f"{action.name} {target}",
             effect_of(action, deck.kind) or action.help,
-            partial(_act, deck, action, each),
-            action.name == named and each == selector,
+            partial(_act, deck, action, target),
+            action.name == named and target == selector,
             acts=True,
         )
         for action in actions
         if f"-{first}" in f"-{action.name}"
-        for each in selectors
+        for target in selectors
     ]
 
 
@@ -243,6 +253,7 @@ def _declared(deck: Controller, typed: str, actions: Sequence[Action]) -> list[E
 
 
 def _act(deck: Controller, action: Action, words: str) -> None:
+    """Run a typed verb, or show an example if arguments are missing."""
     if len(words.split()) > len(action.arguments):
         deck.faults.ask_or_act(action, words, f"you (:{action.name} {words})")
     else:

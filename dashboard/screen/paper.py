@@ -64,6 +64,7 @@ class PaperApp(StyledApp[None]):
         self.say(f"measuring {counted(point.nodes, 'node')}")
 
     def _ended(self, report: Future[BenchReport]) -> None:
+        """Show that the bench has ended."""
         self._status = (
             "failed: q prints why" if report.exception() else "done: q prints the verdicts"
         )
@@ -90,6 +91,7 @@ class PaperApp(StyledApp[None]):
             self.canvas.paint()
 
     def _rows(self, size: Size) -> tuple[Row, ...]:
+        """Draw the results so far, for the chosen entry size or else the one being measured."""
         points = self._points[:]
         sizes = [case.value_bytes for case in CASES]
         latest = sizes.index(points[-1].value_bytes) if points else 0

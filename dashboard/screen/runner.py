@@ -39,7 +39,7 @@ class LiveRunner:
         self._on_change = on_change
         self._run_dir = run_dir
         self._cluster: LocalCluster | None = None
-        self._wishes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._work, name="runner", daemon=True)
         self._thread.start()
 
@@ -54,11 +54,11 @@ class LiveRunner:
             action.name in ("remove", "replace", "promote", "lead", DECLARED)
             or "--rolling" in selector
         )
-        return self._aside(act) if is_long else self._wish(act)
+        return self._in_own_thread(act) if is_long else self._queue_change(act)
 
     def end_fault(self, number: int) -> Future[str]:
         """End one fault. The result is its proof."""
-        return self._wish(lambda cluster: cluster.end_fault(number))
+        return self._queue_change(lambda cluster: cluster.end_fault(number))
 
     def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> Future[str]:
         """Add nodes. The result names them."""
@@ -67,7 +67,7 @@ class LiveRunner:
             added = cluster.add_nodes(count, learner=learner, region=region)
             return f"add: {cluster.spec.names.join(added, ', ')} running"
 
-        return self._aside(add)
+        return self._in_own_thread(add)
 
     def tune(self, changes: Changes) -> Future[Knobs]:
         """Turn knobs. The user has confirmed what needs a confirmation."""
@@ -77,63 +77,74 @@ class LiveRunner:
             "restart": any(KNOBS[name].needs_restart for name in changes),
         }
         # Other changes wait for the nodes, which may need a later verb.
-        run = self._wish if all(KNOBS[name].part == "load" for name in changes) else self._aside
+        run = (
+            self._queue_change
+            if all(KNOBS[name].part == "load" for name in changes)
+            else self._in_own_thread
+        )
         return run(lambda cluster: cluster.tune(**options))
 
     def call(self, what: Callable[[LocalCluster], str]) -> Future[str]:
         """Run a function in a thread of its own. The result is a notice for the user."""
-        return self._aside(what)
+        return self._in_own_thread(what)
 
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""
-        return self._queued(lambda cluster: cluster.mark(text))
+        return self._enqueue(lambda cluster: cluster.mark(text))
 
     def close(self) -> None:
         """Disconnect. Faults and the load belong to the cluster, and go on."""
-        self._wishes.put(None)
+        self._queue.put(None)
         self.writer.close()
         self._thread.join(CLOSE_S)
 
-    def _wish[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+    def _queue_change[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+        """Announce a change of the cluster with `on_change`, and queue it."""
         self._on_change()
-        return self._queued(what)
+        return self._enqueue(what)
 
-    def _queued[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+    def _enqueue[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+        """Queue a call for the runner's thread, which makes one at a time on a shared connection."""
         future: Future[Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:
             try:
-                self._require(supervisor)
+                self._require_same_supervisor(supervisor)
                 future.set_result(what(self._connected(supervisor)))
             except Exception as error:  # the caller gets every error
                 future.set_exception(error)
 
-        self._wishes.put(work)
+        self._queue.put(work)
         return future
 
-    def _aside[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
-        """Run a change of members in its own thread. It may wait for a quorum that a later verb restores."""
+    def _in_own_thread[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+        """Run a slow change in a thread of its own, once the queue reaches it.
+
+        It may wait for a quorum that only a later verb restores, so it must not block the queue.
+        """
         self._on_change()
         future: Future[Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:
             try:
-                self._require(supervisor)
+                self._require_same_supervisor(supervisor)
                 with contextlib.closing(LocalCluster(self._run_dir)) as cluster:
                     future.set_result(what(cluster))
             except Exception as error:  # the caller gets every error
                 future.set_exception(error)
 
-        self._wishes.put(threading.Thread(target=work, name="members", daemon=True).start)
+        self._queue.put(threading.Thread(target=work, name="members", daemon=True).start)
         return future
 
-    def _require(self, supervisor: int) -> None:
+    def _require_same_supervisor(self, supervisor: int) -> None:
+        """Raise `NoClusterError` if the cluster has been restarted since the supervisor with this pid ran it."""
         if supervisor_of(self._run_dir) not in (0, supervisor):
             raise NoClusterError(RESTARTED)
 
     def _connected(self, supervisor: int) -> LocalCluster:
+        """Return the shared connection. It is made again if it belongs to another supervisor (0: unknown)."""
         if self._cluster is not None and supervisor not in (0, self._cluster.supervisor_pid):
             self._cluster.close()  # its specification is that of an earlier cluster
             self._cluster = None
@@ -142,7 +153,8 @@ class LiveRunner:
         return self._cluster
 
     def _work(self) -> None:
-        while (work := self._wishes.get()) is not None:
+        """Run the queued calls until `close`, and then disconnect."""
+        while (work := self._queue.get()) is not None:
             work()
         if self._cluster is not None:
             self._cluster.close()

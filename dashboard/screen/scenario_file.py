@@ -28,6 +28,7 @@ def write_scenario(source: FrameSource, look: Look) -> str:
 
 
 def _scenario(source: FrameSource, look: Look) -> Scenario:
+    """Make a scenario from the recording of the shown run. Raises `InconclusiveError` without a recording."""
     if isinstance(source, ReplaySource):
         return recorded_scenario(source.recording)
     frame = source.latest()

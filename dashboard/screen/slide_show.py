@@ -42,6 +42,8 @@ class _JumpError(Exception):
 
 @dataclass(slots=True)
 class _Page:
+    """One screenful of a slide's text."""
+
     number: int = 1
     """The slide to which it belongs."""
     stated_ms: int = 0
@@ -114,7 +116,7 @@ class SlideShow(Closing):
         return self.slide_for(None)
 
     def slide_for(self, frame: ClusterFrame | None) -> Slide:
-        """See `Slides.slide_for`."""
+        """Return the slide at the cursor. Its text is dimmed if `frame` no longer fits what it says."""
         with self._changed:
             hints = {"working": self._progress or "working …", "waiting": "n: next"}
             if self._lab.is_disturbed:
@@ -122,7 +124,7 @@ class SlideShow(Closing):
             is_last = self._at == len(self._pages) - 1
             hint = hints.get(self._state, self._way_on or "the end") if is_last else "n: next"
             page = self._pages[self._at]
-            earlier = sum(one.number == page.number for one in self._pages[: self._at])
+            earlier = sum(other.number == page.number for other in self._pages[: self._at])
             letter = ascii_lowercase[min(earlier, 25)] if earlier else ""
             title = f"{self._lesson.title} · {page.number}{letter}"
             lines = tuple(page.lines)
@@ -137,8 +139,8 @@ class SlideShow(Closing):
                 title = OTHER_CLUSTER
                 total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
-            elif frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
-                title = f"Now {', '.join(truth)}; this text is from before"
+            elif frame and not is_late and (facts := corrections(sorted(page.stated), frame)):
+                title = f"Now {', '.join(facts)}; this text is from before"
                 total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
@@ -148,24 +150,22 @@ class SlideShow(Closing):
             shown = step.page or ("ring" if step.logs else usual)
             unknown = self._lesson.unknown_after(page.steps_begun)
             is_large = step.logs or unknown is not None
-            measured = page.measured
-            begun_ms = page.begun_ms
             return Slide(
-                title,
-                hint,
-                lines,
-                is_large,
-                shown,
-                step.messages,
-                unknown,
-                measured,
-                begun_ms,
-                total,
-                is_restoring,
+                title=title,
+                hint=hint,
+                lines=lines,
+                large=is_large,
+                page=shown,
+                only=step.messages,
+                unknown=unknown,
+                measured=page.measured,
+                since_ms=page.begun_ms,
+                total=total,
+                is_restoring=is_restoring,
             )
 
     def turn(self, step: int) -> int | None:
-        """See `Slides.turn`."""
+        """Go one page forward (1) or back (-1). Return the time to show beside it in Unix ms; None for the present."""
         with self._changed:
             if step == 0 and self._goal is not None:  # these pages are about to go
                 return None
@@ -173,7 +173,8 @@ class SlideShow(Closing):
                 self.go_to(self._pages[0].number - 1)
                 return None
             leaves_last = step > 0 and self._at == len(self._pages) - 1
-            self.is_finished |= leaves_last and self._state == "over" and bool(self._way_on)
+            if leaves_last and self._state == "over" and self._way_on:
+                self.is_finished = True
             if leaves_last and self._state == "waiting":
                 self._add_page()
                 self._state = "working"
@@ -188,11 +189,11 @@ class SlideShow(Closing):
 
     @property
     def outline(self) -> list[str]:
-        """See `Slides.outline`."""
+        """The first words of each slide."""
         return self._lesson.outline()
 
     def go_to(self, number: int) -> None:
-        """See `Slides.go_to`."""
+        """Make the lesson's thread begin again at this slide, on a restored cluster."""
         with self._changed:
             self._goal = number
             self._state = "working"
@@ -201,7 +202,7 @@ class SlideShow(Closing):
             self._changed.notify_all()
 
     def take_over(self) -> None:
-        """See `Slides.take_over`."""
+        """Note that the user changes the cluster, so that the next slide restores it."""
         self._lab.disturb()
 
     # ---- the lesson's side -----------------------------------------------------------------
@@ -226,7 +227,7 @@ class SlideShow(Closing):
         """Do nothing, because the dashboard above the slide draws the same."""
 
     def draw(self, frame: ClusterFrame, unknown: frozenset[str]) -> None:
-        """Do nothing, for the same reason."""
+        """Do nothing, because the dashboard above the slide already shows the cluster."""
 
     def begin(self, step: Step) -> None:
         """Turn the dashboard to what the step is about."""
@@ -258,12 +259,17 @@ class SlideShow(Closing):
                 raise _JumpError
 
     def _add_page(self) -> None:
+        """Begin an empty page that continues the last page's slide."""
         last = self._pages[-1]
         self._pages.append(
             _Page(last.number, step=last.step, steps_begun=last.steps_begun, begun_ms=last.begun_ms)
         )
 
     def _add(self, lines: list[str], style: str, room: int = 1, stated: Iterable[str] = ()) -> None:
+        """Append lines to the last page, and continue on a new page when it is full.
+
+        The first line needs `room` free lines. `stated` are the text's claims about the cluster.
+        """
         with self._changed:
             if self._goal is not None:
                 return
@@ -278,6 +284,7 @@ class SlideShow(Closing):
                 self._pages[-1].measured = tuple(self._lab.measured[self._measured_before :])
 
     def _number(self, number: int) -> None:
+        """Note that the lesson has reached the slide with this number."""
         with self._changed:
             self._pages[-1].number = number
             if number > len(self._lesson.step):
@@ -285,6 +292,7 @@ class SlideShow(Closing):
         self._reached(number)
 
     def _work(self) -> None:
+        """Play the lesson in this thread, and again from each slide to which the presenter jumps."""
         while (start := self._next_start()) is not None:
             try:
                 with contextlib.suppress(KeyboardInterrupt, _JumpError):  # the presenter has left

@@ -44,7 +44,8 @@ def self_contained(svg: str) -> str:
 
 def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz: float) -> str:
     """Return a window that shows `hz` of these screens in a second, and then begins again."""
-    numbers = {row: n for n, row in enumerate(dict.fromkeys(x for rows in screens for x in rows))}
+    distinct_rows = dict.fromkeys(row for rows in screens for row in rows)
+    numbers = {row: number for number, row in enumerate(distinct_rows)}
     width = round(_CELL_PX * max(map(width_of, numbers), default=1))
     height = _ROW_PX * max(map(len, screens))
     outer = f'width="{width + 2 * _MARGIN_PX}" height="{height + _TITLE_PX + _MARGIN_PX}"'
@@ -64,17 +65,23 @@ def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz
         f'<rect {outer} rx="8" fill="{paper}" stroke="{ink}" stroke-opacity="0.35"/>',
         f'<text x="50%" y="27" text-anchor="middle" opacity="0.6">{escape(printable(title))}</text>',
         "<defs>",
-        *(f'<g id="r{n}">{"".join(_pieces(row, theme))}</g>' for row, n in numbers.items()),
+        *(
+            f'<g id="r{number}">{"".join(_pieces(row, theme))}</g>'
+            for row, number in numbers.items()
+        ),
         "</defs>",
         f'<svg x="{_MARGIN_PX}" y="{_TITLE_PX}" width="{width}" height="{height}"><g id="strip">',
     ]
     for place, rows in enumerate(screens, 1 - count):
-        uses = (f'<use xlink:href="#r{numbers[x]}" y="{y * _ROW_PX}"/>' for y, x in enumerate(rows))
+        uses = (
+            f'<use xlink:href="#r{numbers[row]}" y="{y * _ROW_PX}"/>' for y, row in enumerate(rows)
+        )
         lines.append(f'<g transform="translate({place * step})">{"".join(uses)}</g>')
     return "\n".join([*lines, "</g></svg></svg>", ""])
 
 
 def _pieces(row: Row, theme: str) -> Iterator[str]:
+    """Yield the SVG elements of a row: a rectangle for each coloured background, and the texts."""
     plain_ink, plain_paper = _colours(theme, "text")
     column = 0
     for raw, name in row:
@@ -86,13 +93,13 @@ def _pieces(row: Row, theme: str) -> Iterator[str]:
             yield f'<rect {box} fill="{paper}" shape-rendering="crispEdges"/>'
         if words := text.strip(" "):
             start = column + len(text) - len(text.lstrip(" "))
-            look = f' fill="{ink}"' if ink != plain_ink else ""
-            look += ' font-weight="bold"' if style.bold else ""
-            look += ' font-style="italic"' if style.italic else ""
-            look += ' text-decoration="underline"' if style.underline else ""
-            look += ' opacity="0.6"' if style.dim else ""
+            attributes = f' fill="{ink}"' if ink != plain_ink else ""
+            attributes += ' font-weight="bold"' if style.bold else ""
+            attributes += ' font-style="italic"' if style.italic else ""
+            attributes += ' text-decoration="underline"' if style.underline else ""
+            attributes += ' opacity="0.6"' if style.dim else ""
             place = f'x="{start * _CELL_PX:g}" y="{_BASELINE_PX}" textLength="{cell_len(words) * _CELL_PX:g}"'
-            yield f"<text {place}{look}>{escape(words, quote=False)}</text>"
+            yield f"<text {place}{attributes}>{escape(words, quote=False)}</text>"
         column += cell_len(text)
 
 
@@ -105,4 +112,5 @@ def _colours(theme: str, name: str) -> tuple[str, str]:
 
 
 def _hex(colour: Color | None, default: str) -> str:
+    """Return a colour as "#rrggbb", or `default` for the terminal's own colour."""
     return default if colour is None or colour.is_default else colour.get_truecolor().hex

@@ -31,8 +31,8 @@ def sweep(deck: Deck, typed: str) -> None:
             refuse_thousands(word)
         plan = parse_plan(typed, kind=deck.kind)
         changes = [
-            with_watching({plan.knob.name: x}, frame.knobs or Knobs(), deck.kind)
-            for x in plan.values
+            with_watching({plan.knob.name: value}, frame.knobs or Knobs(), deck.kind)
+            for value in plan.values
         ]
     except (UsageError, ValueError) as error:
         deck.say(str(error))
@@ -49,6 +49,8 @@ def sweep(deck: Deck, typed: str) -> None:
 
 
 def _begin(deck: Deck, plan: SweepPlan) -> None:
+    """Open the laboratory, and start a sweep that the user has confirmed."""
+
     def start(cluster: LocalCluster) -> str:
         cluster.start_sweep(plan.knob.name, plan.values, unsafe=True, restart=True)
         return f"the sweep of {plan.knob.label} has begun"
@@ -59,6 +61,7 @@ def _begin(deck: Deck, plan: SweepPlan) -> None:
 
 
 def _stop(cluster: LocalCluster) -> str:
+    """Stop the sweep, and return the notice for the user."""
     return "the sweep has ended" if cluster.stop_sweep() else "there is no sweep"
 
 
@@ -69,6 +72,7 @@ def _chosen(deck: Deck) -> Knob | None:
 
 
 def _toggle(deck: Deck) -> None:
+    """Stop the running sweep, or else sweep the selected knob through its usual values."""
     frame = deck.source.latest()
     if frame and frame.sweep and frame.sweep.state != "ended":
         sweep(deck, "stop")
@@ -79,6 +83,7 @@ def _toggle(deck: Deck) -> None:
 
 
 def _ask(deck: Deck) -> None:
+    """Ask for a knob and the values to sweep."""
     if deck.part(Tuning).may_act():
         usual = usual_text(_chosen(deck) or KNOBS["nodes"])
         deck.dialog = Prompt("Sweep: a knob and its values", usual, partial(sweep, deck))

@@ -68,6 +68,7 @@ class _Output(io.FileIO):
 
 @contextlib.contextmanager
 def _replaced(owner: object, name: str, value: object) -> Iterator[None]:
+    """Replace an attribute for the duration of a `with` block."""
     before = getattr(owner, name, None)
     setattr(owner, name, value)
     try:
@@ -111,6 +112,7 @@ class TerminalApp[Result](App[Result]):
             self.set_interval(CHECK_S, self._end_without_terminal)
 
     def _end_without_terminal(self) -> None:
+        """End the application if its terminal is gone."""
         self._check_terminal()
         if self.terminal_lost:
             self.exit()

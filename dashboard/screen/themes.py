@@ -69,6 +69,6 @@ def style_of(theme: str, name: str) -> Style:
     """Return the style for a name, also a compound one, in a theme."""
     table = _TABLES[theme]
     found = Style() if theme == "mono" else Style.parse(f"{table['text']} on {BACKGROUNDS[theme]}")
-    for part in name.split():
-        found += Style.parse(table.get(part, ""))
+    for word in name.split():
+        found += Style.parse(table.get(word, ""))
     return found

@@ -23,7 +23,7 @@ class TimeTravel:
         self._played_at_ms: int | None = None
 
     def play(self) -> bool:
-        """Move a recording's cursor by the time that has passed."""
+        """Move a recording's cursor by the time that has passed. Tell whether it has moved."""
         if not self._deck.view.speed:
             return False
         now = self._deck.clock_ms()
@@ -81,6 +81,7 @@ class TimeTravel:
         self._deck.time.recall(unix_ms)
 
     def _seek(self, unix_ms: int) -> None:
+        """Move the cursor to a time. Say so if that is before the oldest kept frame."""
         span = self._deck.source.span()
         if span is not None and unix_ms < span[0]:
             if self._deck.time.is_of_earlier_run:
@@ -105,7 +106,7 @@ class TimeTravel:
     def change_speed(self, step: int) -> None:
         """Play a recording slower (-1) or faster (1)."""
         speed = self._deck.view.speed or 1.0
-        place = min(range(len(SPEEDS)), key=lambda i: abs(SPEEDS[i] - speed)) + step
+        place = min(range(len(SPEEDS)), key=lambda index: abs(SPEEDS[index] - speed)) + step
         self._played_at_ms = self._deck.clock_ms()
         self._deck.view = replace(
             self._deck.view, speed=SPEEDS[max(0, min(place, len(SPEEDS) - 1))]

@@ -96,6 +96,7 @@ class Tuning:
             self._deck.dialog = Prompt("Writes per second, or unlimited", "5", self._start_at)
 
     def _start_at(self, typed: str) -> None:
+        """Start the load at the typed rate, or say why that rate is invalid."""
         if self._in_force() is None:
             return
         try:
@@ -126,6 +127,7 @@ class Tuning:
             )
 
     def _prepare_cut(self) -> None:
+        """Restart the nodes in power-loss mode. `collect` cuts the power once that is done."""
         self._cut_at_ms = math.inf
         self._send({"power_loss": True})
 
@@ -138,6 +140,7 @@ class Tuning:
         return True
 
     def _cut(self) -> None:
+        """Cut the power of all nodes for one second."""
         self._cut_at_ms = None
         self._deck.part(Faults).act(_POWER_CUT, "all --for 1s", "you (c)")
 
@@ -146,17 +149,22 @@ class Tuning:
         if (knobs := self._in_force()) is None:
             return
         try:
-            for typed in (x for x in given.values() if isinstance(x, str)):
+            for typed in (value for value in given.values() if isinstance(value, str)):
                 refuse_thousands(typed)
             changes = with_watching(read_changes(given, self._deck.kind), knobs, self._deck.kind)
         except (UsageError, ValueError) as error:
             self._deck.say(str(error))
             return
-        new = [(KNOBS[name], x) for name, x in changes.items() if x != self._value(KNOBS[name])]
+        new = [
+            (KNOBS[name], value)
+            for name, value in changes.items()
+            if value != self._value(KNOBS[name])
+        ]
         risks = [f"{why.capitalize()}." for knob, value in new if (why := knob.warning(value))]
-        if knobs.engine == "ledger" != changes.get("engine", "ledger"):
+        if knobs.engine == "ledger" and changes.get("engine", "ledger") != "ledger":
             risks.append(_LEDGER_ENDS)
-        risks += [_RESTART] if any(knob.needs_restart for knob, _ in new) else []
+        if any(knob.needs_restart for knob, _ in new):
+            risks.append(_RESTART)
         send = partial(self._send, {knob.name: value for knob, value in new})
         if risks:
             words = ", ".join(f"{knob.label} to {knob.show(value)}" for knob, value in new)
@@ -165,6 +173,7 @@ class Tuning:
             send()
 
     def _send(self, changes: Changes) -> None:
+        """Queue changes of knobs for the supervisor, and send those that need not wait."""
         if self._deck.tour is not None:
             self._deck.tour.take_over()
         self._deck.view = replace(self._deck.view, notice="")
@@ -173,38 +182,65 @@ class Tuning:
 
     def collect(self) -> bool:
         """Take the supervisor's answers, and send what has waited for them. Tell whether the panel changes."""
+        self._take_answers()
+        self._cut_when_due()
+        ended = [call for call in self._calls if call.done()]
+        for call in ended:
+            self._calls.remove(call)
+            self._deck.say(str(call.exception() or call.result()))
+        self._send_queued()
+        return self._show_requested() or bool(ended)
+
+    def _take_answers(self) -> None:
+        """Note the changes that the supervisor has applied, and show the errors of the others."""
         deck = self._deck
         for future in [future for future in self._sent if future.done()]:
             changes = self._sent.pop(future)
             if (error := future.exception()) is not None:
                 deck.say(str(error))
             else:
-                self._applied |= {name: (x, deck.clock_ms()) for name, x in changes.items()}
+                self._applied |= {name: (value, deck.clock_ms()) for name, value in changes.items()}
             if self._cut_at_ms is not None and "power_loss" in changes:
                 self._cut_at_ms = None if error else deck.clock_ms() + _REFILL_MS
                 self._acked_at_restart = self._acked()
-        if self._cut_at_ms is not None:
-            if not deck.view.notice:  # the answers to other keys come first
-                deck.say("the nodes restart in power-loss mode; then the power fails …   u: cancel")
-            is_stalled = (acked := self._acked()) is not None and acked == self._acked_at_restart
-            if deck.clock_ms() >= self._cut_at_ms + _STALL_MS * is_stalled:
-                self._cut()
-        ended = [call for call in self._calls if call.done()]
-        for call in ended:
-            self._calls.remove(call)
-            deck.say(str(call.exception() or call.result()))
+
+    def _cut_when_due(self) -> None:
+        """Make a confirmed power cut once the nodes have restarted and the load has written again."""
+        if self._cut_at_ms is None:
+            return
+        deck = self._deck
+        if not deck.view.notice:  # the answers to other keys come first
+            deck.say("the nodes restart in power-loss mode; then the power fails …   u: cancel")
+        due_ms = self._cut_at_ms
+        acked = self._acked()
+        if acked is not None and acked == self._acked_at_restart:
+            due_ms += _STALL_MS
+        if deck.clock_ms() >= due_ms:
+            self._cut()
+
+    def _send_queued(self) -> None:
+        """Send the queued changes of the knobs that have no request at the supervisor."""
         busy = {name for changes in self._sent.values() for name in changes}
-        if due := {name: self._queued.pop(name) for name in [*self._queued] if name not in busy}:
+        due = {name: self._queued.pop(name) for name in list(self._queued) if name not in busy}
+        if due:
             assert self._runner is not None
             self._sent[self._runner.tune(due)] = due
+
+    def _show_requested(self) -> bool:
+        """Give the view the values that no frame shows yet. Tell whether they have changed."""
+        deck = self._deck
         shown_ms = deck.time.history.newest_ms or 0
-        self._applied = {name: x for name, x in self._applied.items() if x[1] >= shown_ms}
-        wanted = {name: value for name, (value, _) in self._applied.items()}
+        self._applied = {
+            name: (value, applied_ms)
+            for name, (value, applied_ms) in self._applied.items()
+            if applied_ms >= shown_ms
+        }
+        requested = {name: value for name, (value, _) in self._applied.items()}
         for changes in (*self._sent.values(), self._queued):
-            wanted |= changes
-        if wanted == dict(deck.view.lab.wanted):
-            return bool(ended)
-        deck.view = replace(deck.view, lab=deck.view.lab._replace(wanted=tuple(wanted.items())))
+            requested |= changes
+        if requested == dict(deck.view.lab.wanted):
+            return False
+        deck.view = replace(deck.view, lab=deck.view.lab._replace(wanted=tuple(requested.items())))
         return True
 
     def _acked(self) -> int | None:
@@ -215,7 +251,7 @@ class Tuning:
         return None
 
     def _in_force(self) -> Knobs | None:
-        """Return to the present, and return its knobs. If none can be turned, say why."""
+        """Return the knobs' present values, and end a pause of the display. If nothing can be changed, say why and return None."""
         deck = self._deck
         if deck.view.mode == "replay":
             deck.say("in a recording nothing can be changed")
@@ -247,14 +283,18 @@ def typed_changes(text: str) -> dict[str, str]:
     """Read "value size 1 MiB" or "--sync naive --sync-ms 4". Empty unless each knob has a value."""
     names = {words: knob.name for knob in KNOBS.values() for words in spellings(knob)}
     changes = {}
-    for part in text.removeprefix("--").split(" --"):
-        if part in ("unsafe", "restart"):  # a question takes their place
+    for assignment in text.removeprefix("--").split(" --"):
+        if assignment in ("unsafe", "restart"):  # a question takes their place
             continue
-        start = f"{part.lower().replace('=', ' ')} "
-        words = max((x for x in names if start.startswith(f"{x} ")), key=len, default="")
-        if not words or any(other.startswith(part.lower()) for other in names):
+        start = f"{assignment.lower().replace('=', ' ')} "
+        words = max(
+            (spelling for spelling in names if start.startswith(f"{spelling} ")),
+            key=len,
+            default="",
+        )
+        if not words or any(other.startswith(assignment.lower()) for other in names):
             return {}
-        changes[names[words]] = part[len(words) + 1 :]
+        changes[names[words]] = assignment[len(words) + 1 :]
     return changes
 
 

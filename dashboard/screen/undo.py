@@ -68,7 +68,7 @@ class Done:
 
     @property
     def key(self) -> tuple[int, int]:
-        """What tells its fault from all others."""
+        """The identity of its fault: the supervisor's pid and the fault's number."""
         return self.supervisor_pid, self.fault
 
     def is_over(self, frame: ClusterFrame | None) -> bool:
@@ -84,7 +84,7 @@ class Done:
 
 
 @dataclass(frozen=True, slots=True)
-class _AtWork:
+class _RunningVerb:
     """A verb that has not ended. `undoing` verbs cannot be undone in turn."""
 
     future: Future[ActionResult]
@@ -103,7 +103,7 @@ class UndoList:
         self._done: list[Done] = []
         self._taken: set[tuple[int, int]] = set()
         """The supervisor and number of each fault whose undo has begun. Frames may still show it."""
-        self._at_work: list[_AtWork] = []
+        self._running: list[_RunningVerb] = []
         self._marks: list[Future[Event]] = []
         self._others: dict[Future[str], str] = {}
         """Requests that are no verbs of the table, with their names."""
@@ -111,7 +111,7 @@ class UndoList:
     @property
     def awaits_fault(self) -> bool:
         """Whether a verb that can be undone has not ended yet."""
-        return any(work.action.reversible and not work.undoing for work in self._at_work)
+        return any(work.action.reversible and not work.undoing for work in self._running)
 
     def end_fault(self, number: int) -> None:
         """End one fault."""
@@ -128,7 +128,7 @@ class UndoList:
         step = replace(step, end_ms=OPEN_END_MS)
         self.all = (*self.all[-STEPS_MAX:], step)
         future = self._runner.submit(action, selector)
-        self._at_work.append(_AtWork(future, action, step, undoing))
+        self._running.append(_RunningVerb(future, action, step, undoing))
 
     def mark(self, text: str) -> None:
         """Add a note to the recording."""
@@ -137,21 +137,24 @@ class UndoList:
     def finish(
         self, now_ms: int, names: NodeNames = NUMBERED, *, supervisor_pid: int = 0
     ) -> list[str]:
-        """Find the verbs that have ended. Return a text about each."""
-        ended = [work for work in self._at_work if work.future.done()]
+        """Collect the verbs and other requests that have ended. Return a notice for the user about each."""
+        ended = [work for work in self._running if work.future.done()]
         marked = [future for future in self._marks if future.done()]
         self._marks = [future for future in self._marks if not future.done()]
-        told = [_marked(future) for future in marked]
+        notices = [_mark_notice(future) for future in marked]
         for other in [other for other in self._others if other.done()]:
             name = self._others.pop(other)
             error = other.exception()
             if error:
                 self._taken.clear()  # the user may try again
-            told.append(f"{name}: {error}" if error else other.result())
-        return [*told, *(self._finished(work, now_ms, names, supervisor_pid) for work in ended)]
+            notices.append(f"{name}: {error}" if error else other.result())
+        return [*notices, *(self._finished(work, now_ms, names, supervisor_pid) for work in ended)]
 
-    def _finished(self, work: _AtWork, now_ms: int, names: NodeNames, supervisor_pid: int) -> str:
-        self._at_work.remove(work)
+    def _finished(
+        self, work: _RunningVerb, now_ms: int, names: NodeNames, supervisor_pid: int
+    ) -> str:
+        """Close a verb that has ended: remember how to undo it, and return the notice with its result or error."""
+        self._running.remove(work)
         action = work.action
         error = work.future.exception()
         result = None if error else work.future.result()
@@ -161,8 +164,9 @@ class UndoList:
         if result is None:
             if work.undoing:
                 self._taken.clear()
-            known = isinstance(error, CommandError)
-            return f"{action.name}: {error if known else f'{type(error).__name__}: {error}'}"
+            if isinstance(error, CommandError):
+                return f"{action.name}: {error}"
+            return f"{action.name}: {type(error).__name__}: {error}"
         undo = ""
         if action.undone_by and not work.undoing:
             opposite = ACTIONS_BY_NAME[action.undone_by]
@@ -179,8 +183,8 @@ class UndoList:
         """Return the newest fault or verb whose effect lasts. It is returned only once."""
         self._done = [done for done in self._done if not done.is_over(frame)]
         shown = _standing(frame) if frame else []
-        own = {done.key for done in self._done}
-        others = [done for done in shown if done.key not in own | self._taken]
+        known = {done.key for done in self._done}
+        others = [done for done in shown if done.key not in known | self._taken]
         found = sorted((*others, *self._done), key=lambda done: done.at_ms)
         if not found:
             return None
@@ -191,7 +195,7 @@ class UndoList:
 
 
 def _standing(frame: ClusterFrame) -> list[Done]:
-    """Return the faults of a frame. One whose verb is unknown here, or has no opposite, ends by its number."""
+    """Return how to undo each active fault of a frame. One without a known opposite verb is ended by "heal"."""
     found = []
     for fault in frame.faults:
         action = ACTIONS_BY_NAME.get(fault.action)
@@ -202,6 +206,7 @@ def _standing(frame: ClusterFrame) -> list[Done]:
     return found
 
 
-def _marked(future: Future[Event]) -> str:
+def _mark_notice(future: Future[Event]) -> str:
+    """Return the notice about a mark that was sent to the recording."""
     error = future.exception()
     return f"{future.result().text!r} is in the recording" if error is None else f"mark: {error}"

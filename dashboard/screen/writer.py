@@ -16,9 +16,9 @@ from node.system import cluster_time
 
 TIMEOUT_S: Final = 300.0
 """Somebody who delivers each message by hand needs minutes for one write."""
-LOOK_S: Final = 0.1
-LAST_LOOKS: Final = 20
-"""After the answer. Under load, a node needs several to search its log."""
+POLL_S: Final = 0.1
+POLLS_AFTER_ANSWER: Final = 20
+"""Under load, a node needs several polls to search its log."""
 _PATIENT: Final = ClientConfig(request_timeout_ns=5 * 10**9, request_timeout_ns_max=60 * 10**9)
 """A repeated request is another entry in the log, which would confuse the picture."""
 
@@ -49,14 +49,14 @@ class LiveWriter:
         self._supervisor = 0
 
     def put(self, key: str, value: str) -> None:
-        """See `Writer.put`."""
+        """Begin a write in a thread, and follow it in place of the previous one."""
         self._on_put()
         with self._lock:
             self.write = write = Write(f"{key}={value}", cluster_time.unix_ns() // 1000)
-        _begin(lambda: self._put(write, key.encode(), value.encode()))
+        _in_thread(lambda: self._put(write, key.encode(), value.encode()))
 
     def forget(self) -> None:
-        """See `Writer.forget`."""
+        """Stop following the write. It may still be applied."""
         with self._lock:
             self.write = None
 
@@ -78,12 +78,15 @@ class LiveWriter:
         return client
 
     def _put(self, write: Write, key: bytes, value: bytes) -> None:
+        """Write and follow the entry in this thread. An error is stored in the write."""
         try:
             with LocalCluster(self._run_dir) as cluster:
                 self._follow(cluster, write, key, value)
         except (CommandError, ClientError) as error:
             outcome = "failed" if isinstance(error, DefiniteError) else "outcome unknown"
-            self._note(write, ended_us=cluster_time.unix_ns() // 1000, error=f"{outcome}: {error}")
+            self._update(
+                write, ended_us=cluster_time.unix_ns() // 1000, error=f"{outcome}: {error}"
+            )
 
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
         """Send the write, and look for its entry in the leader's log until the answer is there."""
@@ -93,33 +96,37 @@ class LiveWriter:
         future = self._connected(cluster).put_nowait(key, value)
 
         def note_answer(_: object) -> None:
-            self._note(write, ended_us=cluster_time.unix_ns() // 1000)
+            self._update(write, ended_us=cluster_time.unix_ns() // 1000)
             answered.set()
 
         future.add_done_callback(note_answer)
-        looks_left = LAST_LOOKS
+        polls_left = POLLS_AFTER_ANSWER
         is_found = False
-        while looks_left and self._is_last(write):
-            is_answered = answered.wait(LOOK_S)
+        while polls_left and self._is_followed(write):
+            is_answered = answered.wait(POLL_S)
             if is_answered:
-                self._note(write, answer=f"revision {future.result().revision}")
+                self._update(write, answer=f"revision {future.result().revision}")
             leader = cluster.frame().leader(group)
-            finder.look(cluster)
-            for found in finder.copies.get(leader or 0, [])[:1]:
+            finder.poll(cluster)
+            if copies := finder.copies.get(leader or 0):
+                found = copies[0]
                 is_found = True
-                self._note(write, group=group, leader=leader, index=found.index, term=found.term)
+                self._update(write, group=group, leader=leader, index=found.index, term=found.term)
             if is_answered:
-                looks_left = 0 if is_found else looks_left - 1
+                polls_left = 0 if is_found else polls_left - 1
 
-    def _is_last(self, write: Write) -> bool:
+    def _is_followed(self, write: Write) -> bool:
+        """Tell whether this write is still the one that the dashboard follows."""
         last = self.write
         return last is not None and last.began_us == write.began_us
 
-    def _note(self, write: Write, **known: Any) -> None:
+    def _update(self, write: Write, **known: Any) -> None:
+        """Set fields of a write, unless the dashboard has stopped following it."""
         with self._lock:
-            if self.write is not None and self._is_last(write):
+            if self.write is not None and self._is_followed(write):
                 self.write = replace(self.write, **known)
 
 
-def _begin(work: Callable[[], None]) -> None:
+def _in_thread(work: Callable[[], None]) -> None:
+    """Run a function in a thread that ends with the process."""
     threading.Thread(target=work, name="writer", daemon=True).start()

@@ -20,27 +20,33 @@ class EntryFinder:
         self.copies: dict[int, list[Copy]] = {}
         """By node: the entries of the put that it had when it last answered. A retry adds an entry."""
         self.searched: set[int] = set()
-        """The nodes that have searched all of their log at the last look, so that `copies` is complete."""
-        committed = max((s.commit for p in before.nodes if (s := p.group(group))), default=0)
+        """The nodes that have searched all of their log at the last poll, so that `copies` is complete."""
+        committed = max(
+            (state.commit for p in before.nodes if (state := p.group(group))), default=0
+        )
         self._query = PutQuery.of(group, committed + 1, key, value)
         self._starts = {part.node: committed + 1 for part in before.nodes}
         self._states = [state for part in before.nodes if (state := part.last_group(group))]
         self._with_gaps: set[int] = set()
         self._earlier: set[tuple[int, int]] = set()
         """Index and term of the equal puts that were written after that status, but before this one."""
-        self.look(cluster)
-        self._earlier = {(x.index, x.term) for own in self.copies.values() for x in own}
+        self.poll(cluster)
+        self._earlier = {
+            (copy.index, copy.term) for copies in self.copies.values() for copy in copies
+        }
         self.copies.clear()
         self._with_gaps.clear()
 
-    def look(self, cluster: LocalCluster) -> None:
-        """Ask the nodes what is new. Raises `CommandError`."""
+    def poll(self, cluster: LocalCluster) -> None:
+        """Ask the nodes for new entries of the put, and update `copies` and `searched`. Raises `CommandError`."""
         query = msgspec.structs.asdict(self._query)
         queries = {node: query | {"start": start} for node, start in self._starts.items()}
         answers = ask_nodes(cluster, "put", queries)
         self.searched = set()
         for node, answer in msgspec.convert(answers, dict[int, PutAnswer]).items():
-            settled = [x for x in self.copies.get(node, ()) if x.index < self._starts[node]]
+            settled = [
+                copy for copy in self.copies.get(node, ()) if copy.index < self._starts[node]
+            ]
             self.copies[node] = [*settled, *filter(self._is_new, answer.copies)]
             self._starts[node] = answer.next
             if answer.has_gap:
@@ -49,7 +55,7 @@ class EntryFinder:
                 self.searched.add(node)
 
     def _is_new(self, copy: Copy) -> bool:
-        """Tell whether no node had an entry before the put. A follower may get an earlier attempt only now."""
+        """Tell whether an entry comes from this put, and not from an equal earlier one that a follower gets only now."""
         if any(has_entry(state, copy.index, copy.term) for state in self._states):
             return False
         return (copy.index, copy.term) not in self._earlier

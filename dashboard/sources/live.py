@@ -22,7 +22,7 @@ from cluster.emulator.status.messages import MessageRecord, merged
 from cluster.emulator.supervisor.control import FrameStream
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import LiveMessages, RecordedMessages
-from dashboard.sources.past import FINE_MS, open_life, samples_of
+from dashboard.sources.past import FINE_MS, open_recording, samples_of
 from dashboard.sources.source import SourceKind
 from node.system import cluster_time
 
@@ -31,7 +31,7 @@ WINDOW_MS: Final = 600_000
 NEWEST_MAX: Final = 80
 """Frames in memory: 8 s, which take 4 MB with eleven nodes. The recorder is at most 6 s late."""
 EVENTS_MAX: Final = 2_000
-SILENT_LOOKS: Final = 4
+SILENT_POLLS: Final = 4
 """After this many waits without a frame, check whether the supervisor still holds its lock."""
 RETRY_S: Final = 1.0
 """How often to look for a recording that does not exist yet."""
@@ -62,7 +62,7 @@ class LiveSource:
         self._retry_at = 0.0
         self._edge = NOT_RECORDED
         self._stopping = threading.Event()
-        self._looking_back: threading.Thread | None = None
+        self._past_reader: threading.Thread | None = None
         self._thread = threading.Thread(target=self._work, name="frames", daemon=True)
         self._thread.start()
 
@@ -70,30 +70,30 @@ class LiveSource:
 
     @property
     def edge(self) -> str:
-        """See `FrameSource.edge`."""
+        """Why the user cannot go further back than the oldest kept frame."""
         span = self.span()
         if span is not None and self._back_ms and span[0] <= span[1] - self._back_ms:
             return f"this goes back ten minutes; for older data: raftdeck dash --replay {self._run_dir.name}"
         return self._edge
 
     def latest(self) -> ClusterFrame | None:
-        """See `FrameSource.latest`."""
+        """Return the newest frame; None before the first."""
         newest = self._newest
         return newest[-1] if newest else None
 
     def at(self, unix_ms: int) -> ClusterFrame | None:
-        """See `FrameSource.at`."""
+        """Return the newest frame at or before a time: from memory, or else from the recording."""
         newest = self._newest
-        place = bisect_right(newest, unix_ms, key=_moment)
+        place = bisect_right(newest, unix_ms, key=_time_ms)
         if place:
             return newest[place - 1]
         span = self.span()
         if span is None or unix_ms < span[0]:
             return None
-        return self._ask(lambda recording: recording.frame_at(unix_ms), None)
+        return self._query_recording(lambda recording: recording.frame_at(unix_ms), None)
 
     def between(self, start_ms: int, end_ms: int, step_ms: int = 0) -> Iterator[ClusterFrame]:
-        """See `FrameSource.between`."""
+        """Yield the frames after `start_ms` up to `end_ms`, at least `step_ms` apart."""
         last = start_ms - step_ms
         for moment in self.moments(start_ms, end_ms):
             frame = self.at(moment) if moment >= last + step_ms else None
@@ -102,18 +102,18 @@ class LiveSource:
                 yield frame
 
     def span(self) -> tuple[int, int] | None:
-        """See `FrameSource.span`."""
+        """Return the times of the oldest and the newest frame that can be shown; None before the first frame."""
         newest = self._newest
         if not newest:
             return None
         first, last = newest[0].unix_ms, newest[-1].unix_ms
-        recorded = self._ask(lambda recording: recording.span(), None)
+        recorded = self._query_recording(lambda recording: recording.span(), None)
         if recorded is not None:
             first = min(first, max(recorded[0], last - self._back_ms))
         return first, last
 
     def moments(self, start_ms: int, end_ms: int) -> Sequence[int]:
-        """See `FrameSource.moments`."""
+        """Return the times of the frames after `start_ms` up to `end_ms`: the recorded ones, then those in memory."""
         newest = self._newest
         found = [frame.unix_ms for frame in newest if start_ms < frame.unix_ms <= end_ms]
         span = self.span()
@@ -121,24 +121,31 @@ class LiveSource:
             return found
         older = (max(start_ms, span[0] - 1), min(end_ms, newest[0].unix_ms - 1))
         nothing: list[int] = []
-        return [*self._ask(lambda recording: recording.moments(*older), nothing), *found]
+        return [
+            *self._query_recording(lambda recording: recording.moments(*older), nothing),
+            *found,
+        ]
 
     def events(self) -> Sequence[Event]:
-        """See `FrameSource.events`."""
+        """Return every known event, oldest first."""
         return (*self._older_events, *self._events)
 
     def messages(self, unix_ms: int | None = None, *, group: int = 0) -> Sequence[MessageRecord]:
-        """See `FrameSource.messages`."""
+        """Return the newest messages. With `unix_ms`, add the recorded ones from before that time."""
         latest = self.latest()
         fresh = self._messages.take(latest.supervisor_pid if latest else 0, group)
         if unix_ms is None:
             return fresh
         nothing: Sequence[MessageRecord] = ()
-        older = self._ask(lambda recording: self._recorded.before(recording, unix_ms), nothing)
-        return merged(older, (record for record in fresh if record.sequence >= 0 or not older))
+        older = self._query_recording(
+            lambda recording: self._recorded.before(recording, unix_ms), nothing
+        )
+        if older:  # a negative number marks a gap in the live records, which the recording fills
+            fresh = [record for record in fresh if record.sequence >= 0]
+        return merged(older, fresh)
 
     def take_past(self) -> Sequence[Sample]:
-        """See `FrameSource.take_past`."""
+        """Return the samples that were read from the recording since the last call, oldest first."""
         samples: tuple[Sample, ...] = ()
         while self._past:
             samples = self._past.popleft() + samples
@@ -149,11 +156,11 @@ class LiveSource:
         self._stopping.set()
         self._messages.close()
         self._thread.join()
-        if self._looking_back is not None:
-            self._looking_back.join()
+        if self._past_reader is not None:
+            self._past_reader.join()
         self._forget_recording()
 
-    def _ask[T](self, question: Callable[[Recording], T], otherwise: T) -> T:
+    def _query_recording[T](self, question: Callable[[Recording], T], otherwise: T) -> T:
         """Ask the recording of the present run. Return `otherwise` if there is none."""
         latest = self.latest()
         if latest is None or not self._back_ms:
@@ -164,7 +171,7 @@ class LiveSource:
         try:
             if self._recording is None and time.monotonic() >= self._retry_at:
                 self._retry_at = time.monotonic() + RETRY_S
-                self._recording = open_life(self._run_dir, latest)
+                self._recording = open_recording(self._run_dir, latest)
                 self._edge = "the recording begins here" if self._recording else NOT_RECORDED
             return otherwise if self._recording is None else question(self._recording)
         except CommandError as error:
@@ -173,6 +180,7 @@ class LiveSource:
             return otherwise
 
     def _forget_recording(self) -> None:
+        """Close the recording, if one is open."""
         recording = self._recording
         self._recording = None
         if recording is not None:
@@ -192,15 +200,16 @@ class LiveSource:
                     silent = 0
                     continue
                 silent += 1
-                if silent >= SILENT_LOOKS and not FileLock.is_held(self._run_dir):
+                if silent >= SILENT_POLLS and not FileLock.is_held(self._run_dir):
                     self.problem = "the supervisor is gone: the cluster is down"
         finally:
             stream.close()
 
     def _take(self, frame: ClusterFrame) -> None:
+        """Store a received frame and its new events. A frame from another supervisor begins a new run."""
         latest = self.latest()
         if latest is None or latest.supervisor_pid != frame.supervisor_pid:
-            self._begin_life(frame)
+            self._begin_run(frame)
         elif frame.unix_ms <= latest.unix_ms:
             return  # of the same millisecond
         else:
@@ -211,30 +220,32 @@ class LiveSource:
             self._newest = (*self._newest[1 - NEWEST_MAX :], frame)
         self.problem = None
 
-    def _begin_life(self, first: ClusterFrame) -> None:
+    def _begin_run(self, first: ClusterFrame) -> None:
         """Forget an earlier run of the cluster, and read the past of this one."""
         cluster_time.follow(self._run_dir)
-        if self._looking_back is not None:
-            self._looking_back.join()
+        if self._past_reader is not None:
+            self._past_reader.join()
         self._past = deque()
         self._older_events = ()
         self._events = first.events
         self._newest = (first,)
         if self._back_ms:
-            self._looking_back = threading.Thread(
-                target=self._look_back, args=(first,), name="past", daemon=True
+            self._past_reader = threading.Thread(
+                target=self._read_past, args=(first,), name="past", daemon=True
             )
-            self._looking_back.start()
+            self._past_reader.start()
 
-    def _look_back(self, first: ClusterFrame) -> None:
+    def _read_past(self, first: ClusterFrame) -> None:
         """Read the earlier frames that the charts and the event list need. The charts get their minute first."""
         try:
-            recording = open_life(self._run_dir, first)
+            recording = open_recording(self._run_dir, first)
             if recording is None:
                 return
             with recording:
                 oldest = first.events[0].sequence if first.events else 0
-                self._older_events = tuple(x for x in recording.events() if x.sequence < oldest)
+                self._older_events = tuple(
+                    event for event in recording.events() if event.sequence < oldest
+                )
                 start_ms = first.unix_ms - self._back_ms
                 middle_ms = max(start_ms, first.unix_ms - FINE_MS)
                 for span in ((middle_ms, first.unix_ms), (start_ms, middle_ms)):
@@ -243,5 +254,5 @@ class LiveSource:
             return  # `edge` reports it
 
 
-def _moment(frame: ClusterFrame) -> int:
+def _time_ms(frame: ClusterFrame) -> int:
     return frame.unix_ms

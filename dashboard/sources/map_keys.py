@@ -55,6 +55,7 @@ class MapKeys:
             self._thread.join(0.2)
 
     def _run(self, node: int, prefix: str) -> None:
+        """Read the keys in this thread, publish the listing, and schedule the next read."""
         began = time.monotonic()
         pause_s = EVERY_S
         try:
@@ -80,6 +81,7 @@ class MapKeys:
 
 
 def _listed(item: KeyValue) -> ListedKey:
+    """Keep what the page shows of an item: the first bytes of its key and value."""
     lease = item.lease if isinstance(item, Item) else 0
     key = item.key[:SHOWN_BYTES_MAX]
     value = item.value[:SHOWN_BYTES_MAX]

@@ -78,6 +78,7 @@ class LiveMessages:
         self._stopping.set()
 
     def _work(self) -> None:
+        """Follow the supervisor's messages until `close`, and reconnect after an error."""
         while not self._stopping.is_set():
             try:
                 self._follow()
@@ -85,16 +86,17 @@ class LiveMessages:
                 self._stopping.wait(IDLE_S)
 
     def _follow(self) -> None:
+        """Poll for new records while the page is open. Return when the supervisor or the shown group changes."""
         feed = MessageFeed(self._run_dir)
-        wanted = self._wanted
+        supervisor_pid, group = wanted = self._wanted
         kept: list[MessageRecord] = []
         try:
             while not self._stopping.is_set() and wanted == self._wanted:
                 is_wanted = time.monotonic() - self._asked_at < IDLE_S
                 if is_wanted and (new := feed.take(watch=True)):
                     kept = merged(kept, new)
-                    shown = newest(kept, group=wanted[1])
-                    self._records = {wanted[0]: shown}
+                    shown = newest(kept, group=group)
+                    self._records = {supervisor_pid: shown}
                     kept = _with_one_more(kept, shown)
                 self._stopping.wait(POLL_S)
         finally:
@@ -104,7 +106,11 @@ class LiveMessages:
 def _with_one_more(
     records: Sequence[MessageRecord], shown: Sequence[MessageRecord]
 ) -> list[MessageRecord]:
-    """Return the shown records, and those that their gaps stand at, so that the gaps remain."""
+    """Drop the records that are not shown, except the one at each gap's time.
+
+    Without that record, the next call of `newest` would find no family over its limit, and lose the
+    gap.
+    """
     numbers = {record.sequence for record in shown}
     edges = {record.at_us for record in shown if record.sequence < 0}
     return [record for record in records if record.sequence in numbers or record.at_us in edges]

@@ -27,7 +27,7 @@ ASKED_GROUPS_MAX: Final = 8
 
 
 class Microscope:
-    """Follows the newest frames of a log, or is_held at a place in it. For one thread."""
+    """Follows the newest frames of a log, or stays at a place in it. For one thread."""
 
     def __init__(self, node: int, data_dir: Path) -> None:
         self._node = node
@@ -37,7 +37,7 @@ class Microscope:
         self._sought: Sought | None = None
         self._window: SegmentWindow | None = None
 
-    def look(
+    def read(
         self,
         status: ClusterFrame | None = None,
         sought: Sought | None = None,
@@ -47,7 +47,7 @@ class Microscope:
         """Read what is new; with `is_held`, keep the list. This never raises for an error of the disk or the log."""
         try:
             if numbers := segment_numbers(OsFilesystem(), self._directory):
-                return self._look(status, numbers, sought, is_held=is_held)
+                return self._read_segments(status, numbers, sought, is_held=is_held)
             problem = "there is no segment yet"
         except OtherFormatError as error:
             problem = str(error)
@@ -55,7 +55,7 @@ class Microscope:
             problem = f"{self._directory}: {error.strerror}"
         return WalSight(self._node, "", (), 0, problem=problem)
 
-    def _look(
+    def _read_segments(
         self,
         status: ClusterFrame | None,
         numbers: list[int],
@@ -63,6 +63,7 @@ class Microscope:
         *,
         is_held: bool,
     ) -> WalSight:
+        """Choose the segment to show, read its new frames, and describe it. `numbers` are the log's segments."""
         node = next((x for x in status.nodes if x.node == self._node), None) if status else None
         limits = _limits(node, self._directory)
         if sought != self._sought:
@@ -86,10 +87,12 @@ class Microscope:
             return self._sight(window, status, node, _tail(window, file, limits, _reported(node)))
 
     def _open(self, number: int, start: int = 0) -> SegmentWindow:
+        """Begin a new window on a segment, which searches for the sought entry from the position `start`."""
         self._window = SegmentWindow(self._directory, number, self._evidence, self._sought, start)
         return self._window
 
     def _path(self, number: int) -> str:
+        """Return the path of a segment file."""
         return f"{self._directory}/{segment_name(number)}"
 
     def _newest(self, numbers: list[int], head: int | None) -> int:
@@ -114,6 +117,7 @@ class Microscope:
     def _sight(
         self, window: SegmentWindow, status: ClusterFrame | None, node: NodeFrame | None, tail: Tail
     ) -> WalSight:
+        """Return what the page shows of a window. `status` tells which entries are committed and durable."""
         if status is not None:
             take_status(self._evidence, status)
             ask_effects(self._evidence, self._data_dir, status, window.groups()[:ASKED_GROUPS_MAX])
@@ -138,6 +142,7 @@ def _reported(node: NodeFrame | None) -> WalSnapshot | None:
 
 
 def _limits(node: NodeFrame | None, directory: str) -> Limits:
+    """Return how far a node's log is written and durable: from its status, or without one from its files."""
     if node is None or node.snapshot is None or not node.process.state.alive:
         is_starting = node is not None and node.process.state.alive
         return Limits(durable=recorded_end(directory), is_written=is_starting)

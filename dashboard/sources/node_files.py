@@ -29,6 +29,7 @@ def read_node_files(node: int, pid: int | None, data_dir: Path) -> NodeFiles:
 
 
 def _threads(pid: int) -> tuple[ThreadTime, ...]:
+    """Return the name and CPU time of each thread of a process; empty if they cannot be read."""
     import psutil
 
     try:
@@ -44,6 +45,7 @@ def _threads(pid: int) -> tuple[ThreadTime, ...]:
 
 
 def _files(directory: Path) -> tuple[tuple[str, int], ...]:
+    """Return the relative paths and sizes of a node's first `FILES_MAX` files, those of the WAL first."""
     found = []
     for top in (directory / "wal", directory):
         try:
@@ -60,6 +62,7 @@ def _files(directory: Path) -> tuple[tuple[str, int], ...]:
 
 
 def _last_lines(data_dir: Path, node: int) -> tuple[str, ...]:
+    """Return the last lines of a node's output; empty if they cannot be read."""
     path = data_dir / NUMBERED(node) / "node.log"
     try:
         with path.open("rb") as file:

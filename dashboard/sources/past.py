@@ -19,11 +19,11 @@ FINE_MS: Final = 70_000
 """The charts show a minute. For this time there are four samples a second, before it one."""
 FINE_STEP_MS: Final = 250
 COARSE_STEP_MS: Final = 1_000
-BREATH_S: Final = 0.002
+PAUSE_S: Final = 0.002
 """Pause after each sample, so that the screen's thread can run."""
 
 
-def open_life(run_dir: Path, frame: ClusterFrame) -> Recording | None:
+def open_recording(run_dir: Path, frame: ClusterFrame) -> Recording | None:
     """Open the recording that belongs to `frame`; None if there is none yet.
 
     `CommandError`: the file cannot be read.
@@ -68,5 +68,5 @@ def samples_of(
         if frame is not None:
             last = moment
             yield sample_of(frame)
-        if stopping.wait(BREATH_S):
+        if stopping.wait(PAUSE_S):
             return

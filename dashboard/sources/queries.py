@@ -44,9 +44,8 @@ class Queries:
         if query != self._running:
             self._stop.set()
         is_new = self._newest is None or self._newest.query != query
-        if (is_new or time.monotonic() >= self._due) and not (
-            self._thread and self._thread.is_alive()
-        ):
+        is_running = self._thread is not None and self._thread.is_alive()
+        if (is_new or time.monotonic() >= self._due) and not is_running:
             self._running = query
             self._stop = threading.Event()
             self._thread = threading.Thread(
@@ -64,6 +63,7 @@ class Queries:
             self._warehouse.close()
 
     def _run(self, query: str) -> None:
+        """Run a query in this thread, publish its answer or its error, and schedule the next run."""
         try:
             warehouse = self._connected(query)
             began = time.monotonic()
@@ -84,7 +84,11 @@ class Queries:
         self._due = time.monotonic() + EVERY_S
 
     def _require_extra(self, query: str) -> None:
-        """A look at the page installs nothing. An installation that failed is repeated for a new query."""
+        """Make sure that the extra [analytics] is installed, or raise `MissingExtraError`.
+
+        The default query only offers the installation, so that opening the page installs nothing. A
+        failed installation is tried again only for a new query.
+        """
         if would_install("analytics"):
             if query == FIRST_QUERY:
                 raise MissingExtraError(_OFFER)
@@ -94,6 +98,7 @@ class Queries:
         require_extra("analytics", "datafusion")
 
     def _connected(self, query: str) -> Warehouse:
+        """Return the connection to the cluster's logs, which the first query makes."""
         if self._warehouse is None:
             self._require_extra(query)
             from cluster.services.sql.warehouse import Warehouse
@@ -110,9 +115,8 @@ def first_rows(
     rows: list[tuple[object, ...]] = []
     with warehouse.stream(query, stop=stop) as batches:
         for batch in batches:
-            rows += zip(
-                *(values_of(x) for x in batch[: count + 1 - len(rows)].columns), strict=True
-            )
+            needed = batch[: count + 1 - len(rows)]
+            rows += zip(*map(values_of, needed.columns), strict=True)
             if len(rows) > count:
                 break
         return batches.schema.names, rows

@@ -23,19 +23,19 @@ class ReplaySource:
 
     @property
     def edge(self) -> str:
-        """See `FrameSource.edge`."""
+        """Why the user cannot go further back than the oldest frame."""
         return "the recording begins here"
 
     def latest(self) -> ClusterFrame | None:
-        """See `FrameSource.latest`."""
+        """Return the last frame of the recording."""
         return self.recording.latest()
 
     def at(self, unix_ms: int) -> ClusterFrame | None:
-        """See `FrameSource.at`."""
+        """Return the newest frame at or before a time."""
         return self.recording.frame_at(unix_ms)
 
     def between(self, start_ms: int, end_ms: int, step_ms: int = 0) -> Iterator[ClusterFrame]:
-        """See `FrameSource.between`. With a step, only the returned frames are decoded."""
+        """Yield the frames after `start_ms` up to `end_ms`. With `step_ms`, only one per step is decoded."""
         if not step_ms:
             yield from self.recording.frames(start_ms + 1, end_ms)
             return
@@ -49,26 +49,28 @@ class ReplaySource:
                 yield frame
 
     def span(self) -> tuple[int, int] | None:
-        """See `FrameSource.span`."""
+        """Return the times of the first and the last frame; None if there is no frame."""
         return self.recording.span()
 
     def moments(self, start_ms: int, end_ms: int) -> Sequence[int]:
-        """See `FrameSource.moments`."""
+        """Return the times of the frames in a range, without decoding any."""
         return self.recording.moments(start_ms, end_ms)
 
     def events(self) -> Sequence[Event]:
-        """See `FrameSource.events`."""
+        """Return every recorded event, oldest first."""
         return self.recording.events()
 
     def messages(self, unix_ms: int | None = None, *, group: int = 0) -> Sequence[MessageRecord]:
-        """See `FrameSource.messages`."""
-        end_ms = (self.span() or (0, 0))[1] if unix_ms is None else unix_ms
-        return self._messages.before(self.recording, end_ms)
+        """Return the messages before a time, or else before the end. All groups are included."""
+        if unix_ms is None:
+            span = self.span()
+            unix_ms = span[1] if span else 0
+        return self._messages.before(self.recording, unix_ms)
 
     def take_past(self) -> Sequence[Sample]:
-        """See `FrameSource.take_past`. The past of a recording is read around its cursor."""
+        """Return no samples: the timeline reads a recording's past around its cursor."""
         return ()
 
     def close(self) -> None:
-        """See `FrameSource.close`."""
+        """Close the recording."""
         self.recording.close()

@@ -48,9 +48,14 @@ def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple
     if key is None:
         has_index = 0 <= sought.index - header.base_index < header.count
         entries = outline.decode(sight) if has_index and header.group == sought.group else []
-        return [entry for entry in entries if entry[0] == sought.index]
-    entries = outline.decode(sight) if header.flags or key in bytes(frame.body) else []
-    return [entry for entry in entries if any(x.key == key for x in entry[1].with_parts())]
+        return [(index, action) for index, action in entries if index == sought.index]
+    may_have_key = header.flags or key in bytes(frame.body)  # with flags, the body may be encoded
+    entries = outline.decode(sight) if may_have_key else []
+    return [
+        (index, action)
+        for index, action in entries
+        if any(operation.key == key for operation in action.with_parts())
+    ]
 
 
 class SegmentWindow:
@@ -92,7 +97,11 @@ class SegmentWindow:
     def groups(self) -> list[int]:
         """Return the groups that have entries in the list, the newest first."""
         headers = (kept.decoded.sight.header for kept in reversed(self._frames))
-        return [*dict.fromkeys(x.group for x in headers if x and x.kind is Kind.BATCH)]
+        return [
+            *dict.fromkeys(
+                header.group for header in headers if header and header.kind is Kind.BATCH
+            )
+        ]
 
     def frames(self) -> tuple[FrameSight, ...]:
         """Return the list, with the fates that the evidence has now."""
@@ -106,7 +115,9 @@ class SegmentWindow:
         """Tell whether the newest listed frames are still valid."""
         sights = (kept.decoded.sight for kept in reversed(self._frames))
         oldest = self.end - RECHECKED_BYTES
-        valid = [*takewhile(lambda x: x.damage is None and x.position >= oldest, sights)]
+        valid = [
+            *takewhile(lambda sight: sight.damage is None and sight.position >= oldest, sights)
+        ]
         start = offset_of_position(valid[-1].position) if valid else 0
         frames = read_frames(file, self.number, Stop(), start=start, uid=self.uid)
         headers = [frame.header for frame in islice(frames, len(valid))]
@@ -127,7 +138,7 @@ class SegmentWindow:
                 self._add(chain([damage], rest), file, limits.head)
 
     def _add(self, sights: Iterable[Sight], file: ReadFile, head: int | None) -> bool:
-        """Take frames. Return False if it ends before their end."""
+        """Append the frames that are not listed yet. Return False if it stopped early: at `head`, or after the sought frame."""
         added = deque[Sight](maxlen=FRAMES_KEPT)
         is_complete = True
         listed = self._frames[-1].decoded.sight.position if self._frames else -1
@@ -141,6 +152,7 @@ class SegmentWindow:
         return is_complete
 
     def _note(self, sight: Sight) -> None:
+        """Account for one more frame: count it or note its damage, and check whether it is the sought one."""
         self.outline.take(sight)
         if sight.proved:
             self.damage = self.damage or sight
@@ -154,6 +166,7 @@ class SegmentWindow:
             self.found = sight.position
 
     def _sought_in(self, sight: Sight) -> list[tuple[int, Action]]:
+        """Return the sought entries in a frame."""
         assert self._sought is not None
         return sought_entries(sight, self._sought, self.outline)
 
@@ -166,7 +179,9 @@ class SegmentWindow:
             entries = self._sought_in(sight)[-ENTRIES_KEPT:]
         else:
             entries = self.outline.decode(sight, ENTRIES_KEPT)
-        actions = [(index, Action.plain(x.kind, x.text(shown))) for index, x in entries]
+        actions = [
+            (index, Action.plain(action.kind, action.text(shown))) for index, action in entries
+        ]
         head = sight.frame.head
         body = sight.frame.body
         content = bytes(head) + bytes(body[: CONTENT_BYTES - len(head)])

@@ -75,7 +75,7 @@ class Timeline:
 
     @property
     def run(self) -> int | None:
-        """What tells the present run of a live cluster from the others. None before its first frame."""
+        """The pid of the live cluster's supervisor, which identifies its present run. None before the first frame."""
         return self._newest.supervisor_pid if self._newest else None
 
     @property
@@ -97,7 +97,9 @@ class Timeline:
 
     def recall(self, unix_ms: int) -> None:
         """Show the last moment that was kept up to a time, even if the source no longer has it."""
-        still = next((x for x in reversed(self._stills) if x.frame.unix_ms <= unix_ms), None)
+        still = next(
+            (kept for kept in reversed(self._stills) if kept.frame.unix_ms <= unix_ms), None
+        )
         if still is None:
             self.seek(unix_ms)
         else:
@@ -122,7 +124,7 @@ class Timeline:
         return events[:place], events[place:]
 
     def collect(self) -> bool:
-        """Read the new frames of a running cluster, wherever the cursor is."""
+        """Read the new frames of a running cluster, wherever the cursor is. Tell whether the screen must be redrawn."""
         newest = self.source.latest()
         if newest is not None and self.run not in (None, newest.supervisor_pid):
             self._forget_run()
@@ -183,6 +185,11 @@ class Timeline:
         self.frame = self.source.at(self.cursor_ms)
 
     def _warm_up(self, cursor_ms: int) -> None:
+        """Fill the history up to the cursor from a recording, so that the charts are complete.
+
+        The history is continued if it ends shortly before the cursor, and else rebuilt. A long
+        stretch is sampled.
+        """
         newest = self.history.newest_ms
         start = cursor_ms - WARM_UP_MS
         if newest is None or not start <= newest <= cursor_ms:
@@ -198,7 +205,10 @@ class Timeline:
             self.history.add(frame)
 
     def event_moment(self, step: int, kinds: frozenset[str] | None) -> int | None:
-        """Return the first frame that shows the next (or previous) event of some kinds."""
+        """Return the time of the first frame that shows the next (`step` 1) or previous (-1) event; None without one.
+
+        Only events of `kinds` count, or all if that is None.
+        """
         span = self.source.span()
         if span is None:
             return None
@@ -218,7 +228,11 @@ class Timeline:
         return self._shown_at(event, self.source.at)
 
     def _shown_at(self, event: Event, frame_at: Callable[[int], ClusterFrame | None]) -> int:
-        """An election is dated back to when it was won, and its winner's status can come frames later."""
+        """Return the time of the first frame that shows an event.
+
+        An election is dated to when it was won, but the winner's status may arrive several frames
+        later.
+        """
         after = self.source.moments(event.unix_ms - 1, event.unix_ms + LATE_MS)
         if event.kind == "leader":
             for moment in after:
@@ -237,10 +251,11 @@ class Timeline:
         self._refresh_events()
 
     def _refresh_events(self) -> None:
-        told = self.source.events()
+        """Take the source's events, and sort the local marks in among them."""
+        events = self.source.events()
         if self._marks:
-            told = sorted((*told, *self._marks), key=lambda event: event.unix_ms)
-        self._events = told
+            events = sorted((*events, *self._marks), key=lambda event: event.unix_ms)
+        self._events = events
 
     def frame_moment(self, step: int) -> int | None:
         """Return the time of the frame after (or before) the cursor."""

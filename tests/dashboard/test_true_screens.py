@@ -82,7 +82,7 @@ def test_simulated_runs(seed, tmp_path):
 
 def wal_page(cluster, node):
     frame = cluster.frame()
-    beside = Beside(sight=Microscope(node, cluster.spec.data_dir).look(frame))
+    beside = Beside(sight=Microscope(node, cluster.spec.data_dir).read(frame))
     picture = Picture(frame, History(), now_ms=frame.unix_ms)
     return screen_text(compose(picture, View(page="wal", selected=node), SIZES[1], beside))
 

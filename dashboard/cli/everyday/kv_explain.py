@@ -65,7 +65,7 @@ class Explanation:
                 deeds = (x for x in feed.take() if x.kind in _DEEDS and x.group == finder.group)
                 new = [x for x in deeds if x.at_us >= (sent.at_us or 0)]
                 self._records = merged(self._records, new)
-                finder.look(connection)
+                finder.poll(connection)
 
             def watch() -> None:
                 with LocalCluster(cluster.run_dir) as own:

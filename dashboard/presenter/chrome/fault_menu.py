@@ -43,34 +43,42 @@ def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
     The verbs that do not apply now come last. The keys of all pages work.
     """
     choices = sorted(menu.choices, key=lambda choice: bool(choice.refused))
-    each = max(1, min(PAGE_CHOICES, size.height - 2))
-    pages = [choices[at : at + each] for at in range(0, len(choices), each)] or [[]]
-    number = menu.page % len(pages)
-    named = max([8, *(cells(choice.name) for choice in menu.choices)]) + 1
+    page_size = max(1, min(PAGE_CHOICES, size.height - 2))
+    pages = [choices[start : start + page_size] for start in range(0, len(choices), page_size)] or [
+        []
+    ]
+    page_number = menu.page % len(pages)
+    name_width = max([8, *(cells(choice.name) for choice in menu.choices)]) + 1
     rows: list[Row] = []
-    for choice in pages[number]:
+    for choice in pages[page_number]:
         style = "dim" if choice.refused else "text"
         words = f"not now: {choice.refused}" if choice.refused else choice.effect
-        note = "" if choice.refused else "asks first" if choice.asks else choice.lasts
-        if cells(f" {choice.key} {words}") + named + (len(note) + 2 if note else 0) > size.width:
-            words = re.sub("; .*", " …", words)
+        note = ""
+        if not choice.refused:
+            note = "asks first" if choice.asks else choice.lasts
+        note_width = len(note) + 2 if note else 0
+        if cells(f" {choice.key} {words}") + name_width + note_width > size.width:
+            words = re.sub("; .*", " …", words)  # keep only the first clause
         spans = [
             (f" {choice.key} ", "dim" if choice.refused else "key2"),
-            (padded(choice.name, named), "dim" if choice.refused else "strong"),
+            (padded(choice.name, name_width), "dim" if choice.refused else "strong"),
             (words, style),
         ]
         rows.append(spread(spans, [(f" {note} ", "dim")] if note else [], size.width))
-    if pages[1:]:
-        more = (f" {MORE_KEY} ", "key2"), (f"more (page {number + 1} of {len(pages)})", "text")
-        rows += [*[()] * (each - len(rows)), more]
+    if len(pages) > 1:
+        more = (f" {MORE_KEY} ", "key2"), (f"more (page {page_number + 1} of {len(pages)})", "text")
+        blank_rows: list[Row] = [()] * (page_size - len(rows))
+        rows += [*blank_rows, more]
     return tuple(fit(row, size.width) for row in (*rows, ((f" {menu.outlook}", "warn"),)))
 
 
 def key_at(row: Row, x: int) -> str:
     """Return the key of the verb at a cell of a row of the menu; empty if none is there."""
-    starts = [at for at, (_, style) in enumerate(row) if style == "key2"]
-    for at in starts:
-        has_whole_row = row[at + 1 : at + 2] and row[at + 1][1] == "strong"
-        if has_whole_row or width_of(row[:at]) <= x < width_of(row[: at + 2]):
-            return row[at][0].strip()
+    for index, (text, style) in enumerate(row):
+        if style != "key2":  # only keys have this style
+            continue
+        is_verb_row = index + 1 < len(row) and row[index + 1][1] == "strong"
+        is_on_key_or_label = width_of(row[:index]) <= x < width_of(row[: index + 2])
+        if is_verb_row or is_on_key_or_label:
+            return text.strip()
     return ""

@@ -8,6 +8,10 @@ from dashboard.presenter.chrome.header import mode_span
 from dashboard.presenter.text import Row, Span, clip, fit, spread, width_of, wrapped
 from dashboard.presenter.view import SLIDE_LINES, Picture, View
 
+_LINE_CELLS_MIN = 8
+"""A shorter timeline is not drawn."""
+_LINE_START_X = len(" ├")
+
 
 def caption_rows(view: View, width: int) -> tuple[Row, ...]:
     """Return the words that explain what happens, or the slide of a lesson.
@@ -22,18 +26,22 @@ def caption_rows(view: View, width: int) -> tuple[Row, ...]:
     if slide and slide.total:
         title += f" of {slide.total}"
     body = [fit(row, width) for row in _slide_rows(slide.lines, width)] if slide else []
-    is_below = bool(slide and view.notice) and len(body) < SLIDE_LINES
-    words = [(f" {title if is_below else view.notice or title}", "caption")]
+    notice_is_below = bool(slide and view.notice) and len(body) < SLIDE_LINES
+    headline = view.notice if view.notice and not notice_is_below else title
     hint = [(f" {clip(slide.hint, width // 3)} ", "caption")] if slide else []
-    first, *others = wrapped(words, width - width_of(hint), 1)
-    rows = [spread(first, hint, width, "caption"), *_filled(others, width)]
+    first, *others = wrapped([(f" {headline}", "caption")], width - width_of(hint), 1)
+    rows = [spread(first, hint, width, "caption"), *_caption_styled(others, width)]
     if slide is None:
         return tuple(rows)
-    below = _filled(wrapped([(f" {view.notice}", "caption")], width, 1), width) if is_below else []
-    return (*rows, *body, *[fit([], width)] * (SLIDE_LINES - len(body) - len(below)), *below)
+    notice_rows: list[Row] = []
+    if notice_is_below:
+        notice_rows = _caption_styled(wrapped([(f" {view.notice}", "caption")], width, 1), width)
+    blank_rows = [fit([], width)] * (SLIDE_LINES - len(body) - len(notice_rows))
+    return (*rows, *body, *blank_rows, *notice_rows)
 
 
-def _filled(rows: Sequence[Row], width: int) -> list[Row]:
+def _caption_styled(rows: Sequence[Row], width: int) -> list[Row]:
+    """Give rows the caption's colours across the whole width."""
     return [fit([(text, "caption") for text, _ in row], width, "caption") for row in rows]
 
 
@@ -50,10 +58,10 @@ def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
 
 def timeline_row(picture: Picture, view: View, width: int) -> Row:
     """Return the time line: the kept time, its events, and the cursor."""
-    right = _clock(picture, view, width)
+    right = _clock_spans(picture, view, width)
     cells = _line_cells(right, width)
     start, end = picture.oldest_ms, picture.newest_ms
-    if cells < 8 or end <= start:
+    if cells < _LINE_CELLS_MIN or end <= start:
         return spread([(" ", "text")], right, width)
     signs: list[Span] = [("─", "dim")] * cells
 
@@ -71,18 +79,22 @@ def timeline_row(picture: Picture, view: View, width: int) -> Row:
 
 def moment_at(picture: Picture, view: View, width: int, x: int) -> int | None:
     """Return the last moment of the time line's cell in column `x`; None beside the line."""
-    cells = _line_cells(_clock(picture, view, width), width)
+    cells = _line_cells(_clock_spans(picture, view, width), width)
     start, end = picture.oldest_ms, picture.newest_ms
-    if cells < 8 or end <= start or not 2 <= x < cells + 2:
+    cell = x - _LINE_START_X
+    if cells < _LINE_CELLS_MIN or end <= start or not 0 <= cell < cells:
         return None
-    return start + ((x - 1) * (end - start + 1) - 1) // cells
+    duration_ms = end - start + 1
+    return start + ((cell + 1) * duration_ms - 1) // cells
 
 
 def _line_cells(clock: Sequence[Span], width: int) -> int:
+    """Return the timeline's length: the width without the clock, the two ends and their margins."""
     return width - 4 - width_of(clock)
 
 
-def _clock(picture: Picture, view: View, width: int) -> list[Span]:
+def _clock_spans(picture: Picture, view: View, width: int) -> list[Span]:
+    """Return the text to the right of the timeline: the time, the mode, and the keys that fit."""
     clock = clock_text(picture.now_ms, picture.epoch_ms)
     mode, style = mode_span(picture, view)
     word = mode.split()[0]

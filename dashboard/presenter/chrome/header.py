@@ -35,6 +35,8 @@ GAP: Final[Span] = ("  ", "head")
 HANDING_OVER: Final = "handing over"
 TILES_FROM: Final = 80
 """From this width on, the first page names the leader in a tile. Its header then adds only an alarm."""
+_WIDE: Final = 100
+"""From this width on, the header also has the number of nodes and the uptime."""
 NAME_CELLS_MIN: Final = 5
 SILENT_MS: Final = 1_500
 """After this time without a frame, the header says that the picture is old. Frames come ten times a
@@ -67,7 +69,7 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     left += _health(frame, picture, view, width)
     room = cells(name) + width - width_of(left)  # the name gives way to the health and the leader
     left[0] = f" {clip(name, max(NAME_CELLS_MIN, room))} ", "name"
-    right = [(f" running for {_uptime(frame)} ", "headdim")] if width >= 100 else []
+    right = [(f" running for {_uptime(frame)} ", "headdim")] if width >= _WIDE else []
     if frame.server:
         right.insert(0, (f" {title_of(frame)} ", "head"))
     if width_of([*left, *right]) >= width:
@@ -85,12 +87,14 @@ def mode_span(picture: Picture, view: View) -> Span:
         return " LIVE ", "live"
     if view.mode == "held":
         return f" PAUSED -{duration(picture.newest_ms - picture.now_ms)} ", "held"
-    return f" REPLAY {f'x{view.speed:g}' if view.speed else '‖'} ", "replay"
+    speed = f"x{view.speed:g}" if view.speed else "‖"
+    return f" REPLAY {speed} ", "replay"
 
 
-def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> list[Span]:
+def _node_counts(frame: ClusterFrame, group: int) -> str:
+    """Count the nodes by state: "3 up 1 frozen 1 down"."""
     states = tally(frame)
-    late = len(frame.late(view.group))
+    late = len(frame.late(group))
     counts = f"{states.up} up" if states.up or not late else ""
     stopped = sum(bool(x.process.planned) and not x.process.state.alive for x in frame.nodes)
     for number, word in (
@@ -102,6 +106,11 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         (stopped, "stopped"),
     ):
         counts += f" {number} {word}" if number else ""
+    return counts.strip()
+
+
+def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> list[Span]:
+    """Summarize the cluster: "5 nodes: 4 up 1 down  1 may fail  ▲ n2 term 3", after any warnings."""
     left: list[Span] = []
     if view.readonly and view.mode != "replay":
         left += [(" ", "head"), (" READ-ONLY ", "readonly")]
@@ -110,20 +119,24 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     if stopped_partitions(frame) or lacks_catalog(frame):
         left += [(" ", "head"), (" LOG STOPPED ", "bad")]
     change = frame.voters_change(view.group)
-    if width >= 100 or not change:
-        size = f"{counted(states.nodes, 'node')}: "
-        left += [GAP, (size if width >= 100 else "", "head")]
-        left += [(counts.strip(), "head" if states.up == states.nodes else "headwarn")]
+    if width >= _WIDE or not change:
+        states = tally(frame)
+        size = f"{counted(states.nodes, 'node')}: " if width >= _WIDE else ""
+        counts_style = "head" if states.up == states.nodes else "headwarn"
+        left += [GAP, (size, "head"), (_node_counts(frame, view.group), counts_style)]
     if not has_roles(frame):
         return [*left, GAP, (why_no_roles(frame), "headdim")]
     if not is_plain(frame):
-        return [*left, *(span for own in frame.by_part() for span in _part(own))]
+        return [
+            *left,
+            *(span for part_frame in frame.by_part() for span in _part_spans(part_frame)),
+        ]
     left += [GAP, *quorum_spans(frame, view.group)]
     if change:
         left += [GAP, (f"voters {change}", "headwarn")]
     if frame.groups > 1:
         left += [GAP, (f"group {view.group} of {frame.groups}", "head")]
-    leader = _leader(frame, picture, view.group)
+    leader = _leader_spans(frame, picture, view.group)
     has_tile = view.page == "main" and not view.large and width >= TILES_FROM
     if has_tile and all(style != "bad" for _, style in leader):
         return left
@@ -131,23 +144,25 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     return [*left, (f" ({INFERRED})", "headdim")] if are_roles_inferred(frame) else left
 
 
-def _part(own: ClusterFrame) -> list[Span]:
-    """Name one part of a system, and its leaders."""
-    (part,) = own.parts
+def _part_spans(part_frame: ClusterFrame) -> list[Span]:
+    """Name one part of a multi-part system and its leaders: "store ▲ n1". The frame has only that part."""
+    (part,) = part_frame.parts
     if not part.has_roles:
         return []
     spans: list[Span] = [GAP, (f"{part.name} " if part.name else "", "head")]
-    if lacks_quorum(own):
+    if lacks_quorum(part_frame):
         return [*spans, ("NO QUORUM", "bad")]
-    if own.is_leader_unknown():
+    if part_frame.is_leader_unknown():
         return [*spans, ("leader unknown", "headwarn")]
-    if not (leaders := own.leaders()):
+    if not (leaders := part_frame.leaders()):
         return [*spans, ("NO LEADER", "bad")]
     # With terms, an old leader that has not heard of the new one is no fault.
-    if (nodes := rivals(own)) and not any(own.node(x).knows("term") for x in nodes):
-        return [*spans, (f"{len(nodes)} LEADERS {own.names.join(nodes, ' ')}", "bad")]
-    spans.append((f"{ROLES['leader'].sign} {own.names.join(leaders, ' ')}", "headleader"))
-    if missing := missing_leaders(own):
+    if (nodes := rivals(part_frame)) and not any(
+        part_frame.node(node).knows("term") for node in nodes
+    ):
+        return [*spans, (f"{len(nodes)} LEADERS {part_frame.names.join(nodes, ' ')}", "bad")]
+    spans.append((f"{ROLES['leader'].sign} {part_frame.names.join(leaders, ' ')}", "headleader"))
+    if missing := missing_leaders(part_frame):
         spans.append((f" {missing} MISSING", "headwarn"))
     return spans
 
@@ -177,7 +192,7 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
 
 
 def _gets_snapshot(part: NodeFrame) -> bool:
-    """Such a node confirms no entry, but it makes progress."""
+    """Tell whether a node is fetching or loading a snapshot, and so makes progress without confirming entries."""
     if part.returning is None or part.snapshot is None or part.snapshot.snapshot_problem:
         return False
     return part.returning.phase in (FETCHING_SNAPSHOT, LOADING_SNAPSHOT)
@@ -188,8 +203,9 @@ def leaderless(picture: Picture, group: int) -> str:
     since = picture.history.leaderless_before(picture.now_ms + 1, group)
     if since is None:
         return ""
-    before = picture.history.between(picture.now_ms - 60_000, since - 1)
-    return f" for {'' if before else '>'}{duration(picture.now_ms - since)}"
+    earlier_samples = picture.history.between(picture.now_ms - 60_000, since - 1)
+    at_least = "" if earlier_samples else ">"  # the history does not reach back to the last leader
+    return f" for {at_least}{duration(picture.now_ms - since)}"
 
 
 def is_handing_over(picture: Picture, group: int) -> bool:
@@ -198,7 +214,8 @@ def is_handing_over(picture: Picture, group: int) -> bool:
     return any(sample.leader(group) in samples[-1].planned for sample in samples)
 
 
-def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
+def _leader_spans(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
+    """Name the leader, as in "▲ n2 term 3", or say why there is none."""
     leader = frame.leader(group)
     if frame.is_leader_unknown(group):
         return [("leader unknown", "headwarn")]
@@ -220,9 +237,9 @@ def _uptime(frame: ClusterFrame) -> str:
     """Return the age of the cluster. In an old recording, that of its oldest process is the best guess."""
     if frame.started_unix_ms is not None:
         return duration(frame.unix_ms - frame.started_unix_ms)
-    lives = [
+    uptimes_ms = [
         part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
         for part in frame.nodes
         if part.snapshot is not None
     ]
-    return duration(max(lives)) if lives else UNKNOWN
+    return duration(max(uptimes_ms)) if uptimes_ms else UNKNOWN

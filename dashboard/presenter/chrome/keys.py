@@ -47,6 +47,7 @@ def help_page(sections: Help, size: Size, scroll: int, search: str = "") -> tupl
 
 @lru_cache(maxsize=2)
 def _rows(sections: Help, width: int) -> list[Row]:
+    """Lay out the help: the explained words on the left and the keys on the right, or all in one column."""
     words = [section for section in sections if section[0] in _WORDS]
     keys = [section for section in sections if section[0] not in _WORDS]
     if not (words and keys):
@@ -55,7 +56,10 @@ def _rows(sections: Help, width: int) -> list[Row]:
         return _columns(sections, width, 1)
     left = _columns(words, _WORDS_COLUMN, 1)
     right = _columns(keys, rest, rest // _KEYS_COLUMN)
-    return [(*fit(a, _WORDS_COLUMN), *b) for a, b in zip_longest(left, right, fillvalue=())]
+    return [
+        (*fit(left_row, _WORDS_COLUMN), *right_row)
+        for left_row, right_row in zip_longest(left, right, fillvalue=())
+    ]
 
 
 def _columns(sections: Help, width: int, count: int) -> list[Row]:
@@ -67,9 +71,9 @@ def _columns(sections: Help, width: int, count: int) -> list[Row]:
         column += [*([()] if column else []), ((f" {title}", "title"),)]
         for label, meaning in lines:
             head = f"  {label} ".ljust(2 + (_WORD_LABEL if title in _WORDS else _KEY_LABEL))
-            parts = wrap(meaning, max(8, width - len(head)))
-            for start, part in zip_longest([head], parts, fillvalue=" " * len(head)):
-                column.append(((start, "key2"), (part, "text")))
+            meaning_lines = wrap(meaning, max(8, width - len(head)))
+            for prefix, text in zip_longest([head], meaning_lines, fillvalue=" " * len(head)):
+                column.append(((prefix, "key2"), (text, "text")))
     return [
         tuple(span for cell in cells for span in fit(cell, width))
         for cells in zip_longest(*columns, fillvalue=())

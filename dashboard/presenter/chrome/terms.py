@@ -304,7 +304,11 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
 
 
 def _state(word: str) -> Term:
-    """A state stands in capitals in place of a role, or as a note beside one. Elsewhere, its word means more."""
+    """Return the help's term for a node's state, such as "FROZEN".
+
+    Most states count only in capitals or as a note beside a role, because their words are common
+    elsewhere on the screen.
+    """
     if word in ("FROZEN", "SILENT"):
         return Term(word, MEANINGS[word])
     note = word.lower()
@@ -328,9 +332,9 @@ def terms_on(page: Page, text: str, *, has_watched_disks: bool = False) -> list[
     for term in (*_COMMON, *_OF_PAGES.get(page, ())):
         if match := term.finder().search(text):
             found[term.label] = match.start(), term
-    for at, term in _columns_on(page, text, has_watched_disks=has_watched_disks):
+    for offset, term in _columns_on(page, text, has_watched_disks=has_watched_disks):
         label = f"{term.label} (column)" if term.label in found else term.label
-        found[label] = at, term._replace(label=label)
+        found[label] = offset, term._replace(label=label)
     return [term for _, term in sorted(found.values())]
 
 
@@ -342,16 +346,18 @@ def _columns_on(page: Page, text: str, *, has_watched_disks: bool) -> Iterator[t
     for column in COLUMNS:
         title = column.lines if has_two_lines and column.lines else column.title
         upper, _, lower = title.rpartition("\n")
-        is_other = column is (WAL_RATE if has_watched_disks else DISK_RATE)
+        is_hidden = column is (WAL_RATE if has_watched_disks else DISK_RATE)
         pattern = rf"(?<!\S){re.escape(lower)}(?!\S| \d)"
-        if (match := re.search(pattern, titles[2])) and upper in titles[1] and not is_other:
-            words = "|".join(rf"{re.escape(line)}(?!\w)" for line in title.split("\n"))
-            term = Term(title.replace("\n", " "), column.definition, words)
+        if (match := re.search(pattern, titles[2])) and upper in titles[1] and not is_hidden:
+            title_pattern = "|".join(rf"{re.escape(line)}(?!\w)" for line in title.split("\n"))
+            term = Term(title.replace("\n", " "), column.definition, title_pattern)
             yield titles.start(2) + match.start(), term
 
 
 def all_terms() -> list[Term]:
     """Return the terms of all pages, for a search."""
     of_pages = (term for terms in _OF_PAGES.values() for term in terms)
-    of_columns = (Term(x.title, x.definition, SHORT_TITLES.get(x, "")) for x in COLUMNS)
+    of_columns = (
+        Term(column.title, column.definition, SHORT_TITLES.get(column, "")) for column in COLUMNS
+    )
     return list({term[:2]: term for term in (*_COMMON, *of_columns, *of_pages)}.values())

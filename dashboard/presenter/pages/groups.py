@@ -43,6 +43,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _below(frame: ClusterFrame, width: int) -> list[Row]:
+    """Return the rows below the table: how many groups each node leads, or how to get more groups."""
     if not frame.kind.runs_raft:
         return []
     if frame.groups == 1:
@@ -60,6 +61,7 @@ def _below(frame: ClusterFrame, width: int) -> list[Row]:
 
 
 def _is_reported(frame: ClusterFrame, group: int) -> bool:
+    """Tell whether any node's status includes this group."""
     return any(part.group(group) is not None for part in frame.nodes)
 
 

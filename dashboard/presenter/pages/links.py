@@ -48,11 +48,11 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
     if (process := frame.node(peer).process).state in PROCESSES:
         other = process_standing(process)
         return other.sign, other.style
-    due = _talks(frame, node) or _talks(frame, peer)
+    expects_traffic = _talks(frame, node) or _talks(frame, peer)
     if link.heard_ago_ns < 0:
-        return ("?", "warn") if due else ("·", "dim")
+        return ("?", "warn") if expects_traffic else ("·", "dim")
     if link.overdue_ns > _silent_ms(frame) * 1e6:
-        return ("╳", "cut") if due else ("·", "dim")
+        return ("╳", "cut") if expects_traffic else ("·", "dim")
     if link.rtt_ns < 0:
         return "ok", "text"
     ms = link.rtt_ns / 1e6
@@ -75,22 +75,27 @@ def _talks(frame: ClusterFrame, node: int) -> bool:
     return any(group.role != "follower" for group in part.snapshot.groups)
 
 
-def _matrix_row(frame: ClusterFrame, part: NodeFrame, cell: int, chosen: int | None) -> list[Span]:
+def _matrix_row(
+    frame: ClusterFrame, part: NodeFrame, cell_width: int, chosen: int | None
+) -> list[Span]:
+    """Return a node's row of the link matrix. Each cell is `cell_width` wide, and the peer `chosen` is highlighted."""
     spans: list[Span] = [(f" {frame.names(part.node)}".ljust(4), "text")]
     for other in listed(frame):
         text, style = link_cell(frame, part.node, other.node)
-        if len(text) >= cell:
+        if len(text) >= cell_width:
             text = {"cut": "╳", "warn": "~"}.get(style, "•")
-        padded = (" " * (cell - len(text)), "text"), (text, style)
+        padded = (" " * (cell_width - len(text)), "text"), (text, style)
         spans += highlighted(padded, when=other.node == chosen)
     return spans
 
 
 def _reports_links(frame: ClusterFrame) -> bool:
+    """Tell whether the nodes report when they last heard each peer."""
     return has_roles(frame) and not frame.kind.lacks("messages")
 
 
 def _notes(frame: ClusterFrame) -> list[str]:
+    """Return the legend of the matrix: the meanings of its signs, then the counts of discarded messages."""
     if frame.kind.lacks("messages"):
         return ["– no fault"]
     fresh = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot is not None]
@@ -155,7 +160,8 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
         rows.append(tuple(_matrix_row(frame, part, cell, other_end.get(part.node))))
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]
-    rows += [(), *paragraph("   ".join(["ok heard"] * _reports_links(frame) + signs), inner)]
+    legend = ["ok heard", *signs] if _reports_links(frame) else signs
+    rows += [(), *paragraph("   ".join(legend), inner)]
     if not frame.kind.lacks("messages"):
         rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
     words = "row hears column" if _reports_links(frame) else "faults from column to row"
@@ -178,9 +184,12 @@ def _in_words(frame: ClusterFrame, peer: int, cell: str) -> str:
 def _direction(
     frame: ClusterFrame, here: int, there: int, group: int
 ) -> list[tuple[str, Span | str]]:
+    """Return the labelled details of how the node `here` hears the node `there`."""
     link = link_of(frame, here, there)
     part = frame.node(here)
-    faults = [("fault", (str(one), "warn")) for one in frame.faults if (there, here) in one.links]
+    faults = [
+        ("fault", (str(fault), "warn")) for fault in frame.faults if (there, here) in fault.links
+    ]
     if link is None:
         why = "does not report now" if not part.fresh else "reports no links"
         return [("state", (f"{frame.names(here)} {why}", "dim")), *faults]
@@ -193,6 +202,7 @@ def _direction(
         is_old = link.rtt_ns >= 0 and link.overdue_ns > _silent_ms(frame) * 1e6
         values.append(("round trip", f"was {rtt}" if is_old else rtt))
     state = part.group(group)
-    if peer := next((p for p in state.peers if p.node == there), None) if state else None:
+    peers = state.peers if state else ()
+    if peer := next((peer for peer in peers if peer.node == there), None):
         values.append(("match", f"{peer.match:,} ({peer.state})"))
     return values

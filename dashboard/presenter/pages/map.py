@@ -116,6 +116,7 @@ def _warning(frame: ClusterFrame, view: View, width: int) -> list[Row]:
 
 
 def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
+    """Return the table of keys, with their revisions, leases, sizes and values."""
     columns = (
         Column("key", "left", width_max=width // 3),
         Column("revision"),
@@ -125,73 +126,80 @@ def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
     )
     lines: list[list[Span | str]] = [
         [
-            (escaped(one.key), "strong"),
-            count(one.revision),
-            (f"{one.lease:x}", "good") if one.lease else (UNKNOWN, "dim"),
-            (byte_size(one.value_bytes), "dim"),
-            _value(one),
+            (escaped(item.key), "strong"),
+            count(item.revision),
+            (f"{item.lease:x}", "good") if item.lease else (UNKNOWN, "dim"),
+            (byte_size(item.value_bytes), "dim"),
+            _value(item),
         ]
-        for one in keys
+        for item in keys
     ]
     return table(columns, lines, width - 1)
 
 
-def _value(one: ListedKey) -> Span:
+def _value(item: ListedKey) -> Span:
     """Return the start of a value. Binary data is shown in hexadecimal."""
-    is_cut = one.value_bytes > len(one.value)
-    text = one.value.decode(errors="replace")
+    is_cut = item.value_bytes > len(item.value)
+    text = item.value.decode(errors="replace")
     text = text.removesuffix("\ufffd") if is_cut else text  # the cut may divide a character
     if "\0" in text or "\ufffd" in text:
-        return f"0x{one.value[:HEX_BYTES].hex()}" + (
-            "…" if one.value_bytes > HEX_BYTES else ""
-        ), "dim"
-    return printable(text) + ("…" if is_cut else ""), "text"
+        ellipsis = "…" if item.value_bytes > HEX_BYTES else ""
+        return f"0x{item.value[:HEX_BYTES].hex()}{ellipsis}", "dim"
+    ellipsis = "…" if is_cut else ""
+    return printable(text) + ellipsis, "text"
 
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
-    parts = nodes_shown(frame, view, size.height - 3)
+    shown = nodes_shown(frame, view, size.height - 3)
     roles = standings(frame, view.group)
-    engine = next((own.engine for part in frame.nodes if (own := _reported_map(part))), UNKNOWN)
+    engine = next(
+        (snapshot.engine for part in frame.nodes if (snapshot := _reported_map(part))), UNKNOWN
+    )
     titles = ["keys", "size", "revision", "watches", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
     columns = [Column("node", "left"), *map(Column, titles)]
     columns += [
-        Column(one, optional=True) for one in (extras[1:2] if engine == "memory" else extras)
+        Column(heading, optional=True)
+        for heading in (extras[1:2] if engine == "memory" else extras)
     ]
     lines: list[list[Span | str]] = []
-    for part in parts:
-        texts = _figures(own) if (own := _reported_map(part)) else {}
+    for part in shown:
+        texts = _figures(snapshot) if (snapshot := _reported_map(part)) else {}
         figures = {
             title: (text, "text" if part.fresh else "dim")
             for title, text in texts.items()
             if part.fresh or title != "watches"
         }
         name = f"{frame.names(part.node):<3} {roles[part.node].sign}", roles[part.node].style
-        lines.append([name, *(figures.get(one.title, (UNKNOWN, "dim")) for one in columns[1:])])
-    chosen = next((at for at, part in enumerate(parts) if part.node == view.selected), None)
+        lines.append(
+            [name, *(figures.get(column.title, (UNKNOWN, "dim")) for column in columns[1:])]
+        )
+    chosen = next((index for index, part in enumerate(shown) if part.node == view.selected), None)
     title: list[Span] = [("Copies", "title"), (f"  engine {engine}", "dim")]
     if engine not in ("memory", UNKNOWN):
         title.append((", its writes since start", "dim"))
     if frame.groups > 1:
         title.append((", revision of group 0", "dim"))
-    note = f"{len(parts)} of {len(frame.nodes)} · " if len(parts) < len(frame.nodes) else ""
+    note = f"{len(shown)} of {len(frame.nodes)} · " if len(shown) < len(frame.nodes) else ""
     return box(title, table(columns, lines, size.width - 2, chosen), *size, f"{note}↑↓ select")
 
 
-def _figures(own: MapSnapshot) -> dict[str, str]:
+def _figures(snapshot: MapSnapshot) -> dict[str, str]:
+    """Format the metrics of a node's map, by the titles of their columns."""
     return {
-        "keys": scaled(own.keys, 10),
-        "size": byte_size(own.item_bytes),
-        "revision": scaled(own.revision, 10),
-        "watches": count(own.watchers),
-        "leases": count(own.leases),
-        "write amplification": amplification(own) if own.user_bytes else UNKNOWN,
-        "revisions kept": count(own.revision - max(0, own.oldest - 1)),
-        "engine received": byte_size(own.user_bytes),
-        "engine wrote": byte_size(own.written_bytes),
+        "keys": scaled(snapshot.keys, 10),
+        "size": byte_size(snapshot.item_bytes),
+        "revision": scaled(snapshot.revision, 10),
+        "watches": count(snapshot.watchers),
+        "leases": count(snapshot.leases),
+        "write amplification": amplification(snapshot) if snapshot.user_bytes else UNKNOWN,
+        "revisions kept": count(snapshot.revision - max(0, snapshot.oldest - 1)),
+        "engine received": byte_size(snapshot.user_bytes),
+        "engine wrote": byte_size(snapshot.written_bytes),
     }
 
 
 def _reported_map(part: NodeFrame) -> MapSnapshot | None:
+    """Return what a node last reported about its map; None if it has no map."""
     return part.reported.map if part.reported and part.reported.map.engine else None

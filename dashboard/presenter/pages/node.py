@@ -19,12 +19,15 @@ from dashboard.presenter.text import Row, Span, box, count, decimal, duration, f
 from dashboard.presenter.view import Picture, Scrolled, Size, View
 from node.dlog.status import DlogSnapshot
 from node.status.metrics import NodeSnapshot
+from wal.segment import number_of_position, offset_of_position
 
 Values = list[tuple[str, Span | str]]
 
 TWO_COLUMNS: Final = 76
 THREE_COLUMNS: Final = 117
 RUNS_SHOWN: Final = 8
+_TIMER_SLACK: Final = 1.1
+"""A timer counts as extended if it exceeds the longest timeout by this factor."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +50,10 @@ class NodeFiles:
 
 
 def position_text(position: int) -> str:
-    """Write a log position as segment and byte."""
-    return UNKNOWN if position <= 0 else f"{position >> 32:08d}.wal:{position & 0xFFFF_FFFF:,}"
+    """Format a position in the WAL as segment file and byte offset: "00000003.wal:4,096"."""
+    if position <= 0:
+        return UNKNOWN
+    return f"{number_of_position(position):08d}.wal:{offset_of_position(position):,}"
 
 
 def node_page(
@@ -82,32 +87,41 @@ def node_page(
 
 
 def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
-    """Arrange the sections. Each keeps its column when another one appears."""
+    """Arrange the sections of a node's details in one to three columns. No section moves when another appears."""
     frame = seen.frame
     view = seen.view
     part = seen.part
-    number = 1 + (inner >= TWO_COLUMNS) + (inner >= THREE_COLUMNS)
-    width = inner // number
-    raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
-    raft = f"Status of {frame.server}" if frame.server else raft
-    raft = "Inferred from messages" if are_roles_inferred(frame) else raft
-    threads = [(one.name, f"{one.cpu_ms / 1000:,.1f} s") for one in files.threads]
+    column_count = 1
+    if inner >= THREE_COLUMNS:
+        column_count = 3
+    elif inner >= TWO_COLUMNS:
+        column_count = 2
+    width = inner // column_count
+    if are_roles_inferred(frame):
+        raft = "Inferred from messages"
+    elif frame.server:
+        raft = f"Status of {frame.server}"
+    else:
+        raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
+    threads = [(thread.name, f"{thread.cpu_ms / 1000:,.1f} s") for thread in files.threads]
     sections = [
-        (raft, labelled(_raft(part, frame, view.group), width - 1)),
-        ("Disk", labelled(_disk(seen), width - 1))
+        (raft, labelled(_raft_values(part, frame, view.group), width - 1)),
+        ("Disk", labelled(_disk_values(seen), width - 1))
         if frame.has_watched_disks
-        else ("Write-ahead log", labelled(_wal(seen), width - 1)),
-        ("Process", labelled(_process(part, frame), width - 1)),
+        else ("Write-ahead log", labelled(_wal_values(seen), width - 1)),
+        ("Process", labelled(_process_values(part, frame), width - 1)),
         ("Followers", _followers(part, view, frame.names, width)),
         ("Threads: CPU time", labelled(threads, width - 1)),
         ("Network since the start", _network(part, width)),
         ("Files", _files(files, width)),
     ]
-    columns: list[list[Row]] = [[] for _ in range(number)]
+    columns: list[list[Row]] = [[] for _ in range(column_count)]
     for place, (title, rows) in enumerate(sections):
-        columns[place % number] += _section(title, rows, width)
+        columns[place % column_count] += _section(title, rows, width)
         if title == "Process":
-            columns[place % number] += _section("Catch-up", _way_back(part, width - 1), width)
+            columns[place % column_count] += _section(
+                "Catch-up", _catch_up_rows(part, width - 1), width
+            )
     return [
         tuple(span for row in line for span in fit(row, width))
         for line in zip_longest(*columns, fillvalue=())
@@ -115,26 +129,31 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
 
 
 def _section(title: str, rows: Sequence[Row], width: int) -> list[Row]:
+    """Put a title line above rows and a blank row below them. A section without rows is left out."""
     return [((" ", "text"), *rule([(title, "title")], width)[1:]), *rows, ()] if rows else []
 
 
 def _output(title: str, lines: Sequence[str], width: int, style: str) -> list[Row]:
+    """Return lines that a process has printed, wrapped, as a section."""
     rows = [row for line in lines for row in wrapped([(f" {line}", style)], width - 1, 3)]
     return _section(title, rows, width)
 
 
-def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
+def _process_values(part: NodeFrame, frame: ClusterFrame) -> Values:
+    """Return the labelled values of a node's process: state, pid, and while it lives, CPU and memory."""
     process = part.process
     snapshot = part.snapshot
-    why = ending(process)
+    state = process.state.value
+    if exit_reason := ending(process):
+        state += f" ({exit_reason})"
     since = duration(frame.unix_ms - process.since_unix_ms)
-    whose = "by a command" if process.cause == "user" else "by itself"
+    cause = "by a command" if process.cause == "user" else "by itself"
     where = f" on {process.host}" if process.host else ""
     if frame.kind.child and process.pid:
         where += f" (the {frame.kind.child}'s wrapper)"
     values: Values = [
-        ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
-        ("changed", whose),
+        ("state", f"{state} for {since}"),
+        ("changed", cause),
         ("pid", f"{process.pid or UNKNOWN}{where}"),
         ("starts", count(process.starts)),
     ]
@@ -155,18 +174,22 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     return values
 
 
-def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
+def _raft_values(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
     if frame.kind.is_polled:
-        return _of_server(part, frame.around(part.node))
+        return _server_values(part, frame.around(part.node))
     state = part.last_group(group)
     names = frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
     role = "candidate (pre-vote)" if state.role == "pre_candidate" else state.role
-    has_pre_votes = frame.kind.runs_raft and not (part.reported and part.reported.pre_vote is False)
+    if state.quiescent:
+        role += " (quiescent)"
+    campaigns = count(state.elections)
+    if frame.kind.runs_raft and not (part.reported and part.reported.pre_vote is False):
+        campaigns += ", with PreVotes"
     known = [
-        ("role", role + (" (quiescent)" if state.quiescent else "")),
+        ("role", role),
         ("term", str(state.term)),
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
         ("leader", names(state.leader) if state.leader else UNKNOWN),
@@ -174,16 +197,16 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
         *([("durable index", count(state.durable))] if frame.kind.reports_log else []),
         ("commit index", count(state.commit)),
         *([] if are_roles_inferred(frame) else [("applied index", count(state.applied))]),
-        (
-            "campaigns",
-            count(state.elections) + (", with PreVotes" if has_pre_votes else ""),
-        ),
+        ("campaigns", campaigns),
     ]
     if frame.kind.reports_log:
         runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
         known += [
             ("log begins at", f"{state.start + 1:,}" + (" (snapshot)" if state.start else "")),
-            ("terms in log", ", ".join(f"{term} from {at:,}" for at, term in runs) or UNKNOWN),
+            (
+                "terms in log",
+                ", ".join(f"{term} from {first_index:,}" for first_index, term in runs) or UNKNOWN,
+            ),
         ]
     if part.snapshot is None or not part.fresh:
         last = [(label, (text, "stale")) for label, text in known]
@@ -198,46 +221,52 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     if state.votes:
         known.append(("votes from", " ".join(map(names, state.votes))))
     if len(groups := part.snapshot.groups) > 1:
-        leads = sum(one.role == "leader" for one in groups)
-        quiescent = sum(one.quiescent for one in groups)
+        leads = sum(group_state.role == "leader" for group_state in groups)
+        quiescent = sum(group_state.quiescent for group_state in groups)
         among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
         known += [("leads", f"{leads} {among}"), ("quiescent", f"{quiescent} {among}")]
     return [*known]
 
 
-def _timeouts(own: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
+def _timeouts(snapshot: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
     """Return the range of the election timeout, and what has made it longer. An old recording has only its lower end."""
-    low, high = own.election_timeout_ns, own.election_timeout_max_ns
+    low, high = snapshot.election_timeout_ns, snapshot.election_timeout_max_ns
     upper = f"to {duration(high / 1e6)}" if high else "or more"
     rows = [("timeout", f"{duration(low / 1e6)} {upper}")]
-    if 0 < own.election_timeout_set_ns < low:
+    if 0 < snapshot.election_timeout_set_ns < low:
         rows.append(
             (
                 "stretched",
-                f"from {duration(own.election_timeout_set_ns / 1e6)}: the node's loop lags",
+                f"from {duration(snapshot.election_timeout_set_ns / 1e6)}: the node's loop lags",
             )
         )
-    if high and left_ns > high * 1.1:
+    if high and left_ns > high * _TIMER_SLACK:
         rows.append(("extended", "this timer only"))
     return rows
 
 
-def _way_back(part: NodeFrame, width: int) -> list[Row]:
-    if (way := part.way_back) is None:
+def _catch_up_rows(part: NodeFrame, width: int) -> list[Row]:
+    """Describe a node's last catch-up: its outcome, and each of its phases."""
+    if (catch_up := part.way_back) is None:
         return []
-    phases = [(x.name.removesuffix(" for a leader"), phase_text(x)) for x in way.phases]
-    return [*wrapped([(f" {outcome_text(way)}", "text")], width, 1), *labelled(phases, width)]
+    phases = [
+        (phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in catch_up.phases
+    ]
+    return [*wrapped([(f" {outcome_text(catch_up)}", "text")], width, 1), *labelled(phases, width)]
 
 
-def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:
-    """Leave out what no server of its kind reports."""
+def _server_values(part: NodeFrame, frame: ClusterFrame) -> Values:
+    """Return the labelled status of a real server, such as etcd, without the values that its kind never reports."""
     state = part.last_group()
     server = part.server
     leader = part.figure("leader")
     figures = {
         "term": ("term", count(part.figure("term"))),
         "leader": ("leader", frame.names(leader) if leader else UNKNOWN),
-        **{x: (f"{x} index", count(part.figure(x))) for x in ("last", "commit", "applied")},
+        **{
+            name: (f"{name} index", count(part.figure(name)))
+            for name in ("last", "commit", "applied")
+        },
     }
     known = [
         ("ready", ("yes" if server.ready else "no") if server else UNKNOWN),
@@ -252,18 +281,24 @@ def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:
     ]
 
 
-def _disk(seen: cells.Seen) -> Values:
+def _disk_values(seen: cells.Seen) -> Values:
     """Return the figures of all files of a watched server or program."""
     if (disk := seen.disk) is None:
         return [("state", "no report")]
-    age = "text" if seen.syncs else "dim"
+    latency_style = "text" if seen.syncs else "dim"
     return [
         ("disk MB/s", cells.wal_rate(seen)),
         ("fsyncs/s", cells.fsyncs(seen)),
         ("bytes/fsync", cells.bytes_per_fsync(seen)),
         *([("entries/fsync", cells.per_fsync(seen))] if cells.counts_entries(seen.frame) else []),
-        ("fsync p50", (f"{disk.fsync_p50_ns / 1e6:.2f} ms", age) if disk.fsyncs else UNKNOWN),
-        ("fsync p99", (f"{disk.fsync_p99_ns / 1e6:.2f} ms", age) if disk.fsyncs else UNKNOWN),
+        (
+            "fsync p50",
+            (f"{disk.fsync_p50_ns / 1e6:.2f} ms", latency_style) if disk.fsyncs else UNKNOWN,
+        ),
+        (
+            "fsync p99",
+            (f"{disk.fsync_p99_ns / 1e6:.2f} ms", latency_style) if disk.fsyncs else UNKNOWN,
+        ),
         ("unsynced", byte_size(disk.unsynced_bytes)),
         ("unsynced names", count(disk.unsynced_names)),
         ("total written", byte_size(disk.bytes_written)),
@@ -272,7 +307,7 @@ def _disk(seen: cells.Seen) -> Values:
     ]
 
 
-def _wal(seen: cells.Seen) -> Values:
+def _wal_values(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
     frame = seen.frame
     part = seen.part
@@ -298,7 +333,7 @@ def _wal(seen: cells.Seen) -> Values:
     if part.snapshot is None:
         last = [(label, (text, "stale")) for label, text in stored]
         return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
-    age = "text" if seen.syncs else "dim"
+    latency_style = "text" if seen.syncs else "dim"
     (p50_ns, p99_ns) = part.fsync_times_ns or (0, 0)
     records = part.snapshot.dlog or DlogSnapshot()
     return [
@@ -306,8 +341,8 @@ def _wal(seen: cells.Seen) -> Values:
         ("WAL MB/s", cells.wal_rate(seen)),
         ("entries/fsync", cells.per_fsync(seen)),
         ("fsyncs/s", cells.fsyncs(seen)),
-        ("fsync p50", (f"{p50_ns / 1e6:.2f} ms", age) if p50_ns else UNKNOWN),
-        ("fsync p99", (f"{p99_ns / 1e6:.2f} ms", age) if p99_ns else UNKNOWN),
+        ("fsync p50", (f"{p50_ns / 1e6:.2f} ms", latency_style) if p50_ns else UNKNOWN),
+        ("fsync p99", (f"{p99_ns / 1e6:.2f} ms", latency_style) if p99_ns else UNKNOWN),
         ("not durable", byte_size(wal.queued_bytes)),
         *stored,
         ("recycled", count(wal.recycled)),
@@ -322,15 +357,19 @@ def _wal(seen: cells.Seen) -> Values:
 
 
 def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> list[Row]:
+    """Return a leader's table of its followers' match and next indexes; empty for other nodes."""
     state = part.group(view.group)
     if state is None or not state.peers:
         return []
     columns = Column("node", "left"), Column("match"), Column("next", optional=True)
-    lines = [(names(one.node), count(one.match), count(one.next), one.state) for one in state.peers]
+    lines = [
+        (names(peer.node), count(peer.match), count(peer.next), peer.state) for peer in state.peers
+    ]
     return table((*columns, Column("state", "left")), lines, width)
 
 
 def _network(part: NodeFrame, width: int) -> list[Row]:
+    """Return a node's traffic since its start: a table by socket, and counts of frames and requests."""
     if part.snapshot is None or part.server:
         return []
     traffic = part.snapshot.traffic
@@ -338,12 +377,12 @@ def _network(part: NodeFrame, width: int) -> list[Row]:
     columns.append(Column("frames in / out", optional=True))
     lines = [
         (
-            one.lane,
-            byte_size(one.bytes_in),
-            byte_size(one.bytes_out),
-            f"{one.frames_in:,} / {one.frames_out:,}",
+            channel.lane,
+            byte_size(channel.bytes_in),
+            byte_size(channel.bytes_out),
+            f"{channel.frames_in:,} / {channel.frames_out:,}",
         )
-        for one in traffic.lanes
+        for channel in traffic.lanes
     ]
     counts = {
         "dropped frames": traffic.dropped,
@@ -357,6 +396,7 @@ def _network(part: NodeFrame, width: int) -> list[Row]:
 
 
 def _files(files: NodeFiles, width: int) -> list[Row]:
+    """Return a node's directory, and the name and size of each file in it."""
     if not files.files:
         return []
     columns = Column("name", "left", width_max=width - 10), Column("size")

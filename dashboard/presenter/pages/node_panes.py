@@ -17,7 +17,7 @@ def node_panes(
     picture: Picture, view: View, size: Size, node_files: NodeFiles | None
 ) -> tuple[Row, ...]:
     """Return the page in exactly `size`."""
-    path, panes = _line(picture.names(view.selected), view)
+    path, panes = _pane_bar(picture.names(view.selected), view)
     rows: tuple[Row, ...] = (fit([path, *(span for pane in panes for span in pane)], size.width),)
     rest = Size(size.width, size.height - 1)
     if rest.height < 2:
@@ -37,7 +37,7 @@ def node_panes(
 
 def pane_at(name: str, view: View, x: int) -> int | None:
     """Return the pane that the first row names in column `x`. `name` is that of the selected node."""
-    path, panes = _line(name, view)
+    path, panes = _pane_bar(name, view)
     x -= width_of([path])
     for place, pane in enumerate(panes):
         if 0 <= x < width_of(pane):
@@ -46,7 +46,8 @@ def pane_at(name: str, view: View, x: int) -> int | None:
     return None
 
 
-def _line(name: str, view: View) -> tuple[Span, list[Row]]:
+def _pane_bar(name: str, view: View) -> tuple[Span, list[Row]]:
+    """Return the parts of the first row: the node's name, and each pane's key and name."""
     panes: list[Row] = []
     for pane in TABS:
         key, word = ("key2 selected", "title selected") if pane == view.pane else ("key2", "dim")

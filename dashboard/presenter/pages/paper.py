@@ -28,17 +28,21 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
             nodes = point.nodes
             turns[SYSTEMS[point.system]].setdefault(nodes, []).append(point.mb_per_s)
     medians = {
-        name: {n: statistics.median(x) for n, x in own.items()} for name, own in turns.items()
+        name: {node_count: statistics.median(rates) for node_count, rates in by_nodes_rates.items()}
+        for name, by_nodes_rates in turns.items()
     }
     by_nodes = Chart("MB/s BY NODES", medians | claimed(place))
-    rounds = {name: dict(enumerate(own.get(nodes, ()), 1)) for name, own in turns.items()}
+    rounds = {
+        name: dict(enumerate(by_nodes_rates.get(nodes, ()), 1))
+        for name, by_nodes_rates in turns.items()
+    }
     by_round = Chart("MB/s BY ROUND" + (f", {counted(nodes, 'node')}" if nodes else ""), rounds)
     table = _table(by_nodes)
     left = size.width * 3 // 5
     height = size.height - len(table) - 2
     charts = _drawn(by_nodes, Size(left, height)), _drawn(by_round, Size(size.width - left, height))
     title = f" SMR vs WAL, entries of {size_text(value_bytes)} "
-    keys = " ".join(f" {n} {size_text(case.value_bytes)}" for n, case in enumerate(CASES, 1))
+    keys = " ".join(f" {key} {size_text(case.value_bytes)}" for key, case in enumerate(CASES, 1))
     return (
         spread(
             [(title, "headstrong")],
@@ -46,18 +50,19 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
             size.width,
             "head",
         ),
-        *((*one, *other) for one, other in zip(*charts, strict=False)),
+        *((*left_row, *right_row) for left_row, right_row in zip(*charts, strict=False)),
         *(fit(row, size.width) for row in table),
         fit([(f"{keys}  0 follow the bench  q quit", "footer")], size.width, "footer"),
     )
 
 
 def _table(chart: Chart) -> list[Row]:
+    """Return the values of a chart as a table: a row for each curve, and a column for each number of nodes."""
     rows: list[Row] = [
-        ((f"{' MB/s with nodes':<24}" + "".join(f"{n:>9}" for n in chart.places), "title"),)
+        ((f"{' MB/s with nodes':<24}" + "".join(f"{nodes:>9}" for nodes in chart.places), "title"),)
     ]
     for (name, curve), (letter, style) in zip(chart.curves.items(), MARKS, strict=True):
-        values = "".join(f"{figure(curve.get(n)):>9}" for n in chart.places)
+        values = "".join(f"{figure(curve.get(nodes)):>9}" for nodes in chart.places)
         rows.append(((f" {letter} {name:<21}{values}", style),))
     return rows
 
@@ -68,28 +73,35 @@ def _drawn(chart: Chart, size: Size) -> tuple[Row, ...]:
     if width < 2 * len(MARKS) or height < 2:
         return ()
     step = (width - len(MARKS)) / max(1, len(chart.places))
-    x = {place: int((n + 0.5) * step) for n, place in enumerate(chart.places)}
+    columns = {place: int((index + 0.5) * step) for index, place in enumerate(chart.places)}
     lines: dict[tuple[int, int], Span] = {}
     letters: dict[tuple[int, int], Span] = {}
     for curve, (letter, style) in zip(chart.curves.values(), MARKS, strict=False):
-        cells = [(x[place], chart.share(curve[place]) * (height - 1)) for place in sorted(curve)]
+        cells = [
+            (columns[place], chart.share(curve[place]) * (height - 1)) for place in sorted(curve)
+        ]
         for (x0, y0), (x1, y1) in pairwise(cells):
-            for at in range(x0, x1):
-                lines.setdefault((at, round(y0 + (y1 - y0) * (at - x0) / (x1 - x0))), ("·", style))
-        for at, y in cells:  # letters at the same place stand side by side
-            free = next((n for n in range(at, width) if (n, round(y)) not in letters), at)
+            for x in range(x0, x1):
+                lines.setdefault((x, round(y0 + (y1 - y0) * (x - x0) / (x1 - x0))), ("·", style))
+        for x, y in cells:  # letters at the same place stand side by side
+            free = next(
+                (column for column in range(x, width) if (column, round(y)) not in letters), x
+            )
             letters[free, round(y)] = letter, f"strong {style}"
     drawn = lines | letters
-    marks = {round(chart.share(10**n) * (height - 1)): decade_text(n) for n in chart.decades}
+    marks = {
+        round(chart.share(10**exponent) * (height - 1)): decade_text(exponent)
+        for exponent in chart.decades
+    }
     rows: list[Row] = [
         (
             (f"{marks.get(y, ''):>5}┤", "dim"),
-            *(drawn.get((at, y), (" ", "text")) for at in range(width)),
+            *(drawn.get((x, y), (" ", "text")) for x in range(width)),
         )
         for y in reversed(range(height))
     ]
     axis = ""
-    for place, at in x.items():
-        if len(axis) < AXIS_CELLS + at:
-            axis = axis.ljust(AXIS_CELLS + at) + str(place)
+    for place, x in columns.items():
+        if len(axis) < AXIS_CELLS + x:
+            axis = axis.ljust(AXIS_CELLS + x) + str(place)
     return box([(chart.title, "title")], [*rows, ((axis, "dim"),)], size.width, size.height)

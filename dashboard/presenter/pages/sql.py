@@ -32,6 +32,7 @@ class Answer(NamedTuple):
 
 
 def _is_number(value: object) -> bool:
+    """Tell whether a value of a result is a number. A boolean is not."""
     return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
 
 
@@ -44,15 +45,15 @@ def cell(value: object) -> str:
     if isinstance(value, datetime):
         digits = "microseconds" if value.microsecond % 1_000 else "milliseconds"
         return value.replace(tzinfo=None).isoformat(" ", digits)
-    return "".join(x if x.isprintable() else " " for x in str(value))
+    return "".join(character if character.isprintable() else " " for character in str(value))
 
 
 def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_MAX) -> list[str]:
     """Return a table with a header. Longer cells than `cell_max` are cut."""
     padded = []
-    for at, name in enumerate(columns):
-        values = [row[at] for row in rows]
-        texts = [clip(cell(x), cell_max) if cell_max else cell(x) for x in values]
+    for index, name in enumerate(columns):
+        values = [row[index] for row in rows]
+        texts = [clip(cell(value), cell_max) if cell_max else cell(value) for value in values]
         padded.append(_equally_wide([cell(name), *texts], right=any(map(_is_number, values))))
     return ["  ".join(line).rstrip() for line in zip(*padded, strict=True)] or [""]
 
@@ -73,10 +74,10 @@ def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
     padded = _equally_wide(lines)
     room = max(10, width - cells(padded[0]) - 2)
     most = max(sizes, default=0.0)
-    for at, size in enumerate(sizes, 1):
+    for line, size in enumerate(sizes, 1):
         if size > 0:
             whole, rest = divmod(round(8 * room * size / most), 8)
-            lines[at] = f"{padded[at]}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
+            lines[line] = f"{padded[line]}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
     return lines
 
 
@@ -110,12 +111,15 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
         first = max(0, min(view.scroll, hidden))
         head, *lines = chart_lines(answer.columns, answer.rows, inner - 2)
         rows += [((f" {head}", "dim"),), *map(_with_bar, lines[first : first + room])]
-        rows += [] if answer.rows else advice("No row matches; enter changes the query.", inner)
-        words = f"  {len(answer.rows):,} row{('s' if len(answer.rows) != 1 else '')} in {1e3 * answer.seconds:,.0f} ms"
+        if not answer.rows:
+            rows += advice("No row matches; enter changes the query.", inner)
+        noun = "row" if len(answer.rows) == 1 else "rows"
+        words = f"  {len(answer.rows):,} {noun} in {1e3 * answer.seconds:,.0f} ms"
     title = [("SQL", "title"), (words, "dim")]
     return Scrolled(box(title, rows, *size, "enter: change the query"), hidden)
 
 
 def _with_bar(line: str) -> Row:
+    """Split a line of `chart_lines` into its text and its bar, which get different styles."""
     figures = line.rstrip(f"█{_EIGHTHS}")
     return (f" {figures}", "text"), (line[len(figures) :], "bar")

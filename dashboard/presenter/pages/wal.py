@@ -18,7 +18,7 @@ from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted
 from dashboard.presenter.view import Picture, Size, Sought, View
 from node.status.metrics import WalSnapshot
-from wal.segment import number_of_position
+from wal.segment import number_of_position, offset_of_position
 from wal.tools.show import frame_cells
 from wal.tools.survey import Sight
 
@@ -29,6 +29,9 @@ FIELDS: Final = (
     (72, 76, "payload length"), (76, 80, "payload CRC"), (80, 92, "reserved"), (92, 96, "header CRC"),
 )  # fmt: skip
 """Bytes of a frame's head (`wal.frame`). The body follows."""
+_ENVELOPE_BYTES: Final = 32
+"""The first fields, up to the frame's CRC. They get a colour of their own."""
+_HEAD_BYTES: Final = 96
 _FACTORS: Final = (
     (" ", "writes/request"), (" × ", "requests/Raft batch"), (" × ", "batches/fsync"), (" = ", "entries/fsync"),
 )  # fmt: skip
@@ -76,8 +79,8 @@ class WalSight:
     problem: str = ""
 
     def chosen(self, back: int) -> int:
-        """Return the place in `frames` that is some frames before the sought one, or else before the newest."""
-        positions = [x.decoded.sight.position for x in self.frames]
+        """Return the index of the selected frame: `back` frames before the sought one, or else before the newest."""
+        positions = [frame.decoded.sight.position for frame in self.frames]
         last = len(self.frames) - 1
         origin = positions.index(self.found) if self.found in positions else last
         return max(0, min(last, origin - back))
@@ -103,7 +106,7 @@ def microscope_page(
         return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
     frame = picture.frame
     if frame and any(
-        lacks_wal(one, frame.kind) for one in frame.nodes if one.node == view.selected
+        lacks_wal(part, frame.kind) for part in frame.nodes if part.node == view.selected
     ):
         words = f"{picture.names(view.selected)} has not used the service wal"
         return box(title, [fit([(f" {words}", "dim")], size.width - 2)], *size)
@@ -121,7 +124,7 @@ def microscope_page(
 
 
 def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
-    """Say where the list is."""
+    """Return the note on the box's edge: whether the list follows the log, or what became of the search."""
     if (sought := view.sought) is None:
         back = len(sight.frames) - 1 - chosen
         return f"{back} back, G follows" if back > 0 else "follows"
@@ -148,17 +151,18 @@ def _bytes(sight: WalSight, chosen: int, size: Size) -> list[Row]:
         return [rule, *_hex(sight.end, sight.tail.content, below)]
     if not sight.frames:
         return []
-    one = sight.frames[chosen].decoded.sight
-    place, kind, *_ = frame_cells(one)
-    if one.damage is None:
-        words = f"{place}  {kind}  sequence {one.sequence:,}  {one.size:,} bytes  ✓ CRC ok "
+    frame = sight.frames[chosen].decoded.sight
+    place, kind, *_ = frame_cells(frame)
+    if frame.damage is None:
+        words = f"{place}  {kind}  sequence {frame.sequence:,}  {frame.size:,} bytes  ✓ CRC ok "
         rule = _rule(words, "text", size.width)
     else:
-        rule = _rule(f"{place}  ╳ {one.damage} ", "bad", size.width)
-    return [rule, *_hex(one.position, sight.frames[chosen].content, below)]
+        rule = _rule(f"{place}  ╳ {frame.damage} ", "bad", size.width)
+    return [rule, *_hex(frame.position, sight.frames[chosen].content, below)]
 
 
 def _rule(words: str, style: str, inner: int) -> Row:
+    """Return a horizontal line that begins with some words."""
     return fit([("─ ", "frame"), (words, style), ("─" * (inner - 2 - len(words)), "frame")], inner)
 
 
@@ -168,7 +172,9 @@ def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
         return []
     found = batching_of(picture.frame, view.selected)
     values = [*found, math.prod(found)] if found else []
-    texts = [f"{x:,.1f}" if x >= 10 else f"{x:#.3g}" for x in values] or [UNKNOWN] * len(_FACTORS)
+    texts = [f"{value:,.1f}" if value >= 10 else f"{value:#.3g}" for value in values] or [
+        UNKNOWN
+    ] * len(_FACTORS)
     numbers: list[Span] = []
     for (sign, name), text in zip(_FACTORS, texts, strict=True):
         numbers += [(sign, "dim"), (text.center(len(name)), "strong")]
@@ -177,6 +183,7 @@ def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
 
 
 def _durability(wal: WalSnapshot) -> Span:
+    """Say how much of the log is written but not yet durable."""
     head = wal.head_position
     durable = wal.durable_position
     if head > durable:
@@ -189,6 +196,7 @@ def _durability(wal: WalSnapshot) -> Span:
 
 
 def _summary(sight: WalSight, inner: int) -> list[Row]:
+    """Return two rows: where the log ends and whether it is durable or damaged, and what follows in the file."""
     if (wal := sight.reported) is None:
         label = "end of frames"
         end = sight.end
@@ -209,7 +217,8 @@ def _summary(sight: WalSight, inner: int) -> list[Row]:
 
 
 def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
-    room = size.height - 1 - sight.tail.is_bad
+    """Return the column titles and the frames around the selected one, in exactly `size`."""
+    room = size.height - (2 if sight.tail.is_bad else 1)  # without the titles and a bad tail's row
     durable = sight.reported.durable_position if sight.reported else 0
     rows: list[Row] = []
     cursor = 0
@@ -228,6 +237,7 @@ def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
 
 
 def _frame_rows(frame: Decoded, durable: int, width: int, *, chosen: bool) -> list[Row]:
+    """Return the rows of one frame. The first has the cursor, and a warning if the frame is not durable."""
     style = "bad" if frame.sight.damage else _FATE_STYLES.get(frame.fate or Fate.UNKNOWN, "text")
     mark = " NOT DURABLE" if 0 < durable <= frame.sight.position else ""
     rows: list[Row] = []
@@ -241,11 +251,12 @@ def _frame_rows(frame: Decoded, durable: int, width: int, *, chosen: bool) -> li
 
 
 def _hex(position: int, content: bytes, size: Size) -> list[Row]:
+    """Return a hex dump of `content`, which begins at `position`, with the names of the head's fields beside it."""
     per_row = 16 if size.width >= WIDE else 8
     rows = []
     for offset in range(0, min(len(content), per_row * max(0, size.height)), per_row):
         piece = content[offset : offset + per_row]
-        spans: list[Span] = [(f" {(position & 0xFFFF_FFFF) + offset:>10,}  ", "dim")]
+        spans: list[Span] = [(f" {offset_of_position(position) + offset:>10,}  ", "dim")]
         for place, byte in enumerate(piece):
             spans.append((f"{byte:02x} ", _part_style(offset + place)))
         spans.append(("   " * (per_row - len(piece)) + " ", "text"))
@@ -257,15 +268,17 @@ def _hex(position: int, content: bytes, size: Size) -> list[Row]:
 
 
 def _part_style(offset: int) -> str:
-    if offset < 32:
+    """Return the style of a byte of a frame, so that the two parts of the head and the body differ."""
+    if offset < _ENVELOPE_BYTES:
         return "term1"
-    if offset < 96:
+    if offset < _HEAD_BYTES:
         return "term3"
     return "text"
 
 
 def _names(offset: int, width: int) -> str:
+    """Name the fields of a frame that begin in the `width` bytes from `offset`."""
     names = [name for start, _, name in FIELDS if offset <= start < offset + width]
-    if offset <= 96 < offset + width:
+    if offset <= _HEAD_BYTES < offset + width:
         names.append("body")
     return " · ".join(names)

@@ -22,7 +22,11 @@ def nice_ceiling(value: float) -> float:
 
 
 def median_ceiling(moments: Iterable[Iterable[float]]) -> float:
-    """Return a scale for the median node of each moment. One that catches up would dwarf the others."""
+    """Return a round maximum for a chart, from the values of all nodes at each moment.
+
+    It covers each moment's median, because a node that catches up would dwarf the others. NaN is
+    ignored.
+    """
     ordered = (sorted(value for value in values if value >= 0) for values in moments)
     return nice_ceiling(max((known[len(known) // 2] for known in ordered if known), default=0))
 
@@ -40,7 +44,11 @@ def sparkline(values: list[float | None], ceiling: float, cells: int) -> str:
 
 
 def column(value: float | None, top: float, bars: int, line: int) -> str:
-    """Return the part of a bar on one line. 0 is a thin line on the lowest, unknown is blank."""
+    """Return the character of a vertical bar on one `line` (from 1 at the bottom) of a chart `bars` lines high.
+
+    The value `top` fills all lines. Zero is a thin line at the bottom, and an unknown value is
+    blank.
+    """
     if value is None:
         return " "
     eighths = round(value / top * bars * 8) - (line - 1) * 8
@@ -50,17 +58,17 @@ def column(value: float | None, top: float, bars: int, line: int) -> str:
 
 
 def bar(share: float, room: int) -> str:
-    """Return a share of `room` cells, to an eighth of a cell. Only 0 is empty."""
+    """Return a horizontal bar that fills `share` of `room` cells, such as "██▌". Only 0 gives an empty one."""
     eighths = round(share * room * 8)
     if share > 0 and eighths == 0:
         eighths = 1
-    whole, part = divmod(eighths, 8)
-    return "█" * whole + (PARTS[part - 1] if part else "")
+    whole, rest = divmod(eighths, 8)
+    return "█" * whole + (PARTS[rest - 1] if rest else "")
 
 
 def meter(share: float, room: int, style: str) -> list[Span]:
     """Return a thin bar on its track. Unlike `bar`, it does not touch the one in the next row."""
-    filled = min(room, max(share > 0, round(share * room)))
+    filled = min(room, max(1 if share > 0 else 0, round(share * room)))
     return [("━" * filled, style), ("─" * (room - filled), "frame")]
 
 

@@ -46,7 +46,11 @@ LAGGING_MS: Final = 500
 
 
 class Seen(NamedTuple):
-    """Everything that a cell may use. `state` is the last known one, and `committed` the group's."""
+    """One node at the shown moment, with everything that its cells need.
+
+    `state` is its last known state in the shown group, `committed` the group's commit index, and `late_ms`
+    how late its status is.
+    """
 
     picture: Picture
     frame: ClusterFrame
@@ -61,7 +65,7 @@ class Seen(NamedTuple):
 
     @property
     def reading(self) -> Reading:
-        """What the declared columns take."""
+        """The input from which a `Column` computes this node's value."""
         return Reading(self.frame, self.part, self.view.group)
 
     @property
@@ -111,32 +115,30 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
     standing = standings(frame, view.group)
     found = {}
     noted = columns.role_notes(frame, view.group, standing)
-    commits = {
-        part.node: commit
-        for own in frame.by_part()
-        for commit in [commit_index(own, view.group) or 0]
-        for part in own.nodes
-    }
+    commits: dict[int, int] = {}
+    for part_frame in frame.by_part():
+        part_commit = commit_index(part_frame, view.group) or 0
+        commits |= {part.node: part_commit for part in part_frame.nodes}
     late = frame.late(view.group)
     charted = {part.node for part in frame.serving().nodes}  # the history has only their commits
     for part in frame.nodes:
         state = columns.proven_state(frame, part, view.group)
-        late_ms = frame.late_ms(part)
-        index = part.figure("commit", view.group) if part.node in charted else None
-        index = None if part.node in late else index
-        committed = commits[part.node]
-        lag = None if index is None else picture.history.lag(index, view.group, picture.now_ms)
+        lag = None
+        if part.node in charted and part.node not in late:
+            index = part.figure("commit", view.group)
+            if index is not None:
+                lag = picture.history.lag(index, view.group, picture.now_ms)
         found[part.node] = Seen(
-            picture,
-            frame,
-            view,
-            part,
-            standing[part.node],
-            state,
-            committed,
-            late_ms,
-            lag,
-            noted[part.node],
+            picture=picture,
+            frame=frame,
+            view=view,
+            part=part,
+            standing=standing[part.node],
+            state=state,
+            committed=commits[part.node],
+            late_ms=frame.late_ms(part),
+            lag=lag,
+            note=noted[part.node],
         )
     return found
 
@@ -154,22 +156,23 @@ def counts_entries(frame: ClusterFrame) -> bool:
     return any(part.reported and part.reported.wal.entries for part in frame.nodes)
 
 
-def _old(seen: Seen) -> str:
+def _age_style(seen: Seen) -> str:
+    """Return the style of a node's values: dim if its status is old or late."""
     return "text" if seen.part.fresh and not seen.late_ms else "dim"
 
 
 def name(seen: Seen) -> Span:
-    """The name that selectors take."""
+    """The node's name, such as n1."""
     return seen.frame.names(seen.part.node), "text"
 
 
 def part_name(seen: Seen) -> Span:
-    """The part of the recipe."""
+    """The name of the system's part to which the node belongs, if the recipe has several parts."""
     return part_of(seen.frame, seen.part.node), "text"
 
 
 def region(seen: Seen) -> Span:
-    """Where its emulated machine is."""
+    """The node's emulated region, shortened."""
     return short_region(seen.frame.hardware.region(seen.part.node)), "text"
 
 
@@ -185,12 +188,15 @@ def role(seen: Seen) -> Span:
 
 def note(seen: Seen) -> str:
     """What stands beside the role, such as "deposed"; empty if the role says all."""
-    words = seen.note
-    follows = seen.standing.role == "follower" and words in ("", "behind")
-    if (way := seen.part.returning) and way.phase != WAITING and seen.standing.role == "follower":
-        return "catching up" if words in ("", "behind", "snapshot") else words
+    if seen.standing.role != "follower":
+        return seen.note
+    catch_up = seen.part.returning
+    if catch_up and catch_up.phase != WAITING:
+        return "catching up" if seen.note in ("", "behind", "snapshot") else seen.note
     is_writing = seen.rates is not None and seen.rates.wal_bytes_per_s > 0
-    return "catching up" if follows and seen.lags and is_writing and not seen.lag_text else words
+    if seen.note in ("", "behind") and seen.lags and is_writing and not seen.lag_text:
+        return "catching up"
+    return seen.note
 
 
 def noted_role(seen: Seen) -> Span:
@@ -202,67 +208,69 @@ def noted_role(seen: Seen) -> Span:
 
 
 def notes(seen: Seen) -> Span:
-    """The note, and a candidate's votes or the phase of a return."""
-    if (way := seen.part.returning) and note(seen) in ("", "catching up") and way.phase != WAITING:
-        return progress_text(way, RETURN_NOTE_CELLS), "warn"
+    """The column of notes: the progress of a catch-up, or else the role's note and a candidate's votes."""
+    catch_up = seen.part.returning
+    if catch_up and catch_up.phase != WAITING and note(seen) in ("", "catching up"):
+        return progress_text(catch_up, RETURN_NOTE_CELLS), "warn"
     both = seen.lag_text or note(seen), columns.votes_note(seen.reading)
     return ", ".join(filter(None, both)), "warn"
 
 
 def voted_for(seen: Seen) -> Span:
-    """The vote is on the disk, as the term is (Raft, Figure 2). So a dead or frozen node keeps it."""
+    """The node that got this node's vote. A dead or frozen node keeps it, because it is on disk (Raft, Figure 2)."""
     if seen.state is None:
         return UNKNOWN, "dim"
-    return (seen.frame.names(seen.state.vote) if seen.state.vote else UNKNOWN), _old(seen)
+    return (seen.frame.names(seen.state.vote) if seen.state.vote else UNKNOWN), _age_style(seen)
 
 
 def term(seen: Seen) -> Span:
     """The current term."""
     if (number := seen.figure("term")) is None:
         return UNKNOWN, "dim"
-    return str(number), _old(seen)
+    return str(number), _age_style(seen)
 
 
 def last(seen: Seen) -> Span:
     """The index of the last entry."""
-    return scaled(columns.LAST.of(seen.reading), 9), _old(seen)
+    return scaled(columns.LAST.of(seen.reading), 9), _age_style(seen)
 
 
 def commit(seen: Seen) -> Span:
     """The commit index that the node knows."""
-    return scaled(columns.COMMIT.of(seen.reading), 9), _old(seen)
+    return scaled(columns.COMMIT.of(seen.reading), 9), _age_style(seen)
 
 
 def behind(seen: Seen) -> Span:
-    """The group's commit index minus the node's. An older status proves only a long lag."""
+    """How many entries the node's commit index is behind the group's.
+
+    A late status would show a lag that may not exist. So it gives a number only if the lag is
+    certain.
+    """
     entries = columns.BEHIND.of(seen.reading)
     if entries is None or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
-    return scaled(entries, 7), "warn" if entries and seen.lags else _old(seen)
+    return scaled(entries, 7), "warn" if entries and seen.lags else _age_style(seen)
 
 
 def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
-    if seen.lag_text and (own := seen.frame.lag(seen.part.node, seen.view.group)):
+    if seen.lag_text and (work_lag := seen.frame.lag(seen.part.node, seen.view.group)):
         # It may know the commit index, and yet need long to store or apply it.
-        return f"{own.ms // 1000}s", "warn"
+        return f"{work_lag.ms // 1000}s", "warn"
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
     if columns.BEHIND.of(seen.reading) == 0:
-        return "0", _old(seen)
+        return "0", _age_style(seen)
     lag = seen.lag
     if lag is None:
         return UNKNOWN, "dim"
     sign = ">" if lag.at_least else "<"
     if lag.ms < 1000:
-        return f"{sign}{max(lag.ms, 1)}ms", _old(seen)
+        return f"{sign}{max(lag.ms, 1)}ms", _age_style(seen)
     seconds = lag.ms / 1000
-    return (
-        f"{'>' if lag.at_least else ''}{seconds:.1f}s"
-        if seconds < 100
-        else f"{sign}{seconds:.0f}s",
-        "warn",
-    )
+    if seconds >= 100:
+        return f"{sign}{seconds:.0f}s", "warn"
+    return f">{seconds:.1f}s" if lag.at_least else f"{seconds:.1f}s", "warn"
 
 
 def traffic(seen: Seen) -> Span:
@@ -275,8 +283,9 @@ def traffic(seen: Seen) -> Span:
 
 
 def replies(seen: Seen) -> Span:
-    """Replies to clients, without errors."""
-    return scaled(seen.rates.acks_per_s if seen.rates and not seen.part.server else None, 9), "text"
+    """Replies to clients per second, without errors."""
+    rate = seen.rates.acks_per_s if seen.rates and not seen.part.server else None
+    return scaled(rate, 9), "text"
 
 
 def wal_rate(seen: Seen) -> Span:
@@ -292,7 +301,7 @@ def fsyncs(seen: Seen) -> Span:
 
 
 def per_fsync(seen: Seen) -> Span:
-    """Of the last second; or dim, of the last second that had an fsync."""
+    """Entries per fsync in the last second. Without an fsync in that second, the last known value is shown dim."""
     value = columns.PER_FSYNC.of(seen.reading)
     style = "strong"
     if value is None and seen.rates and (last := seen.picture.history.at(seen.picture.now_ms)):
@@ -313,7 +322,7 @@ def latencies(seen: Seen) -> Span:
 
 
 def median_sync(seen: Seen) -> Span:
-    """The first half of `latencies`."""
+    """The median latency of an fsync, in ms."""
     text, style = latencies(seen)
     return text.partition("/")[0], style
 
@@ -346,7 +355,7 @@ def rss(seen: Seen) -> Span:
 
 
 def timer(seen: Seen) -> Span:
-    """The remaining time: a bar relative to the election timeout, or the state of a leader."""
+    """The time left on the election timer, as a bar. A leader shows "beats", and a quiescent node "quiet"."""
     state = seen.state
     share = seen.part.timer_share(seen.view.group)
     if state is None or not seen.part.fresh:
@@ -385,7 +394,8 @@ def process(seen: Seen) -> Span:
     return pid, "dim" if part.fresh else "stale"
 
 
-def _of_traffic(column: Column, seen: Seen) -> Span:
+def _traffic_cell(column: Column, seen: Seen) -> Span:
+    """The value of a column about clients, packets or devices. Errors and dropped packets get a warning's style."""
     if (value := column.of(seen.reading)) is None:
         return UNKNOWN, "dim"
     text = short_number(value) if column is columns.LATENCY else scaled(value, 6)
@@ -399,12 +409,16 @@ CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
     columns.FSYNC_TIMES: latencies, columns.TRAFFIC: traffic, columns.REPLIES: replies, columns.CPU: cpu,
     columns.MEMORY: rss, columns.TIMER: timer, columns.CLOCK: clock, columns.DISK_RATE: wal_rate,
     columns.FSYNC_MEDIAN: median_sync, columns.BYTES_PER_FSYNC: bytes_per_fsync, columns.UNSYNCED: unsynced,
-    **{column: partial(_of_traffic, column) for column in (*columns.OF_TRAFFIC, columns.DISK_USE, columns.CARD_USE)},
+    **{column: partial(_traffic_cell, column) for column in (*columns.OF_TRAFFIC, columns.DISK_USE, columns.CARD_USE)},
     columns.REGION: region,
 }  # fmt: skip
 """How the screens draw each declared column."""
 
 
-def amplification(own: MapSnapshot) -> str:
-    """Return the bytes that an engine wrote for each byte that it received. Needs `user_bytes`."""
-    return f"{decimal(own.written_bytes / own.user_bytes)}x" if own.written_bytes else UNKNOWN
+def amplification(snapshot: MapSnapshot) -> str:
+    """Format the write amplification, such as "3.2x": bytes written per byte received. `user_bytes` must not be 0."""
+    return (
+        f"{decimal(snapshot.written_bytes / snapshot.user_bytes)}x"
+        if snapshot.written_bytes
+        else UNKNOWN
+    )

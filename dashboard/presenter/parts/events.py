@@ -95,17 +95,18 @@ def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         if event.kind == "leader":
             decided.add(event.group or 0)
         is_decided = event.kind == "refused" and (event.group or 0) in decided
-        if not is_decided and not _is_of_finished_return(event, picture):
+        if not is_decided and not _is_of_finished_catch_up(event, picture):
             news.append(event)
     inner = Size(size.width - 3, size.height - 2)
-    rows, _ = _fitted(news, view.group, lambda x: _sentence(x, picture, inner.width), inner)
+    rows, _ = _fitted(news, view.group, lambda event: _sentence(event, picture, inner.width), inner)
     return box([("Events", "title")], rows, size.width, size.height, "v: details")
 
 
 def _failover(newest_first: Sequence[Event], group: int) -> list[Event]:
-    """Return the faults since the election before them, and the last election if it has followed them.
+    """Return the events of the last failover, newest first: its faults, and the election that followed them.
 
-    If the user has acted since, the newest event comes first, because it shows the effect.
+    If the user has acted since, the newest event is put in front, because it shows the action's
+    effect.
     """
     events = [event for event in newest_first if event.kind not in _OF_ELECTION]
     found: list[Event] = []
@@ -119,7 +120,8 @@ def _failover(newest_first: Sequence[Event], group: int) -> list[Event]:
             if found and found[-1].kind in FAULTS:
                 break
             found = found or [event]
-        has_acted |= not found and event.cause == "user"
+        if not found and event.cause == "user":
+            has_acted = True
     return [events[0], *found] if has_acted else found
 
 
@@ -136,7 +138,7 @@ def _fitted(
     for event in failover[: max(0, size.height)]:
         shown[event] = _cut(draw(event), 1 + spare, size.width)
         spare -= len(shown[event]) - 1
-    for event in (x for x in newest_first if x not in shown):
+    for event in (event for event in newest_first if event not in shown):
         if len(rows := draw(event)) > spare:
             break
         shown[event] = rows
@@ -146,6 +148,7 @@ def _fitted(
 
 
 def _cut(rows: list[Row], height: int, width: int) -> list[Row]:
+    """Keep at most `height` rows. If rows are dropped, the last one ends with an ellipsis."""
     if len(rows) <= height:
         return rows
     kept = fit(rows[height - 1], min(width_of(rows[height - 1]), width - 2))
@@ -153,20 +156,29 @@ def _cut(rows: list[Row], height: int, width: int) -> list[Row]:
     return [*rows[: height - 1], last]
 
 
-def _is_of_finished_return(event: Event, picture: Picture) -> bool:
+def _is_of_finished_catch_up(event: Event, picture: Picture) -> bool:
+    """Tell whether an event reports a node's health during a catch-up that has since ended well."""
     if (frame := picture.frame) is None or event.kind not in ("hindered", "healed"):
         return False
-    way = next((part.way_back for part in frame.nodes if part.node == event.node), None)
-    if way is None or not way.is_over or frame.obstacle(way.node):
+    catch_up = next((part.way_back for part in frame.nodes if part.node == event.node), None)
+    if catch_up is None or not catch_up.is_over or frame.obstacle(catch_up.node):
         return False
-    return 0 <= event.unix_ms - way.began_unix_ms <= 1000 * way.seconds + STEP_SLACK_MS
+    return 0 <= event.unix_ms - catch_up.began_unix_ms <= 1000 * catch_up.seconds + STEP_SLACK_MS
+
+
+def _age_text(seconds: int) -> str:
+    """Format an age in the largest unit of which it has at least two."""
+    if seconds < 2 * 60:
+        return f"{seconds} s"
+    if seconds < 2 * 3_600:
+        return f"{seconds // 60} min"
+    return f"{seconds // 3_600} h"
 
 
 def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
     """Return an event with its age, and as many of its effects as fit its line."""
     seconds = max(0, max(picture.now_ms, picture.clock_ms) - event.unix_ms) // 1000
-    age = f"{seconds} s" if seconds < 120 else f"{seconds // 60} min"
-    age = age if seconds < 7_200 else f"{seconds // 3_600} h"
+    age = _age_text(seconds)
     sign, style = event_sign(event.kind)
     style = "warn" if style == "bad" else style  # inverse colours are for what is broken now
     is_loud = event.kind in FAULTS or event.kind == "leader"
@@ -175,7 +187,7 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
     row.append((_DETAIL.sub("", event.text), style if is_loud else "text"))
     if event.cause == "user" and not event.step:
         row.append((f" by {cause_of(event, picture.steps, picture.actor)}", "text"))
-    effects = [part for part in event.effect.split(" · ") if part and not _EXIT.fullmatch(part)]
+    effects = [text for text in event.effect.split(" · ") if text and not _EXIT.fullmatch(text)]
     for place, effect in enumerate(effects):
         if place and width_of(row) + cells(effect) + 2 > width:
             break
@@ -186,30 +198,32 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
 def newest_event_rows(picture: Picture, view: View, size: Size) -> tuple[list[Row], int]:
     """Return the rows of the last failover and of the newest events that fit, and the number of these events."""
     events = filtered(picture.events, view.filter)[::-1]
-    return _fitted(events, view.group, lambda x: _rows(x, picture, size.width), size)
+    return _fitted(events, view.group, lambda event: _rows(event, picture, size.width), size)
 
 
 def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tuple[list[Row], str]:
-    """Return the rows around the selected event. Events after the cursor are dim."""
-    now = len(events)
+    """Return the rows around the selected event, and the note for the box's edge. Events after the shown time are dim."""
+    past_count = len(events)
     events = [*events, *filtered(picture.later, view.filter)]
     numbers = [event.sequence for event in events]
-    place = numbers.index(view.chosen) if view.chosen in numbers else max(0, now - 1)
+    selected = numbers.index(view.chosen) if view.chosen in numbers else max(0, past_count - 1)
     rows: list[Row] = []
     begin = end = 0
-    for at in range(max(0, place - size.height), min(len(events), place + size.height + 1)):
-        more = _rows(events[at], picture, size.width)
-        if at >= now:
-            more = [tuple((text, "dim") for text, _ in row) for row in more]
-        if at == place:
-            more = [highlighted(fit(row, size.width)) for row in more]
-            head = more[0]
-            more[0] = (("▸", "cursor selected"), (head[0][0][1:], head[0][1]), *head[1:])
+    for index in range(
+        max(0, selected - size.height), min(len(events), selected + size.height + 1)
+    ):
+        event_lines = _rows(events[index], picture, size.width)
+        if index >= past_count:
+            event_lines = [tuple((text, "dim") for text, _ in row) for row in event_lines]
+        if index == selected:
+            event_lines = [highlighted(fit(row, size.width)) for row in event_lines]
+            (time, time_style), *rest = event_lines[0]
+            event_lines[0] = (("▸", "cursor selected"), (time[1:], time_style), *rest)
             begin = len(rows)
-            end = len(rows) + len(more)
-        rows += more
+            end = len(rows) + len(event_lines)
+        rows += event_lines
     first = min(begin, max(end - size.height, first_shown(begin, len(rows), size.height)))
-    note = f"{place + 1} of {len(events)} · enter: go there · esc"
+    note = f"{selected + 1} of {len(events)} · enter: go there · esc"
     return rows[first : first + size.height], note
 
 
@@ -217,9 +231,13 @@ def _rows(event: Event, picture: Picture, inner: int) -> list[Row]:
     """Return an event in columns if it fits them, and otherwise as running text. Nothing is cut."""
     sign, style = event_sign(event.kind)
     cause = cause_of(event, picture.steps, picture.actor).removeprefix("step ")
-    stepped = any(other.step for other in picture.events)
-    text_cells = 39 if inner >= 100 else 27 if stepped else 29
-    cause_cells = STEP_CELLS if stepped else 15 if inner >= 100 else 9
+    has_steps = any(other.step for other in picture.events)
+    if inner >= 100:
+        text_cells = 39
+        cause_cells = STEP_CELLS if has_steps else 15
+    else:
+        text_cells = 27 if has_steps else 29
+        cause_cells = STEP_CELLS if has_steps else 9
     head: list[Span] = [
         (f"{clock_text(event.unix_ms, picture.epoch_ms):>9} ", "dim"),
         (f"{sign} ", style),

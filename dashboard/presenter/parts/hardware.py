@@ -13,7 +13,7 @@ BAR_FROM: Final = 10
 
 
 def limit_rows(frame: ClusterFrame, width: int) -> tuple[Row, ...]:
-    """Return one row; none without emulated hardware."""
+    """Return the row that says what limits the emulated hardware; no row without emulation."""
     if frame.emulation is None:
         return ()
     cause, *others = limit_phrases(frame)
@@ -30,8 +30,8 @@ def device_spans(percent: float | None, width: int) -> list[Span]:
     """Return a bar that the device's limit would fill, and its number, in exactly `width`."""
     if percent is None:
         return [(UNKNOWN.rjust(width), "dim")]
-    is_full = percent >= 100 * FULL
+    is_saturated = percent >= 100 * FULL
     if width < BAR_FROM:
-        return [(f"{percent:{width}.0f}", "warn" if is_full else "text")]
-    bar = meter(percent / 100, width - 6, "warn" if is_full else "bar")
-    return [("  ", "text"), *bar, (f"{percent:4.0f}", "warn" if is_full else "text")]
+        return [(f"{percent:{width}.0f}", "warn" if is_saturated else "text")]
+    bar = meter(percent / 100, width - 6, "warn" if is_saturated else "bar")
+    return [("  ", "text"), *bar, (f"{percent:4.0f}", "warn" if is_saturated else "text")]

@@ -50,7 +50,7 @@ class _Scale(NamedTuple):
 
 
 def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the map in a box of exactly `size`. The ruler of indexes gives way to a node."""
+    """Return the log map in a box of exactly `size`. The row of indexes is left out if a node needs its place."""
     title: list[Span] = [("Logs", "title")]
     frame = picture.frame
     if frame is None:
@@ -61,23 +61,24 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return box(title, [((words, "dim"),)], size.width, size.height)
     inner = size.width - 2
     room = size.height - 2
-    begins = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
-    if inner - NAME_CELLS - max(map(len, begins.values()), default=0) <= CELLS_MIN + 1:
-        begins = {}
-    wide = inner - NAME_CELLS - max(map(len, begins.values()), default=1)
-    scale = _scale(picture, frame, view.group, max(CELLS_MIN, wide - 1))
+    first_indexes = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
+    if inner - NAME_CELLS - max(map(len, first_indexes.values()), default=0) <= CELLS_MIN + 1:
+        first_indexes = {}
+    log_width = inner - NAME_CELLS - max(map(len, first_indexes.values()), default=1)
+    scale = _scale(picture, frame, view.group, max(CELLS_MIN, log_width - 1))
     nodes = nodes_shown(frame, view, room)
     title.append((_legend(frame, nodes, scale, size.width - _TITLE_CELLS), "dim"))
     rows = [_ruler(scale, inner)] if room > len(nodes) else []
     leader = frame.leader(view.group)
     standing = standings(frame, view.group)
-    leading = None if leader is None else frame.node(leader).group(view.group)
+    leader_state = None if leader is None else frame.node(leader).group(view.group)
     for part in nodes:
         sign, _, style = standing[part.node]
         state = proven_state(frame, part, view.group) if part.knows("commit") else None
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
-        log = fit(_log(frame, part, state, leading, scale), wide + (not begins))
-        rows.append((*name, *log, (begins.get(part.node, ""), "dim")))
+        log_spans = _log(frame, part, state, leader_state, scale)
+        log = fit(log_spans, log_width if first_indexes else log_width + 1)
+        rows.append((*name, *log, (first_indexes.get(part.node, ""), "dim")))
     return box(title, rows, size.width, size.height)
 
 
@@ -91,7 +92,7 @@ def _legend(frame: ClusterFrame, nodes: Sequence[NodeFrame], scale: _Scale, room
     if scale.step == 1:
         return f"  {signs[0]}"
     step = scaled(scale.step, 6)
-    texts = [f"  {step}{unit} per cell · {x}" for x in signs for unit in (" entries", "")]
+    texts = [f"  {step}{unit} per cell · {legend}" for legend in signs for unit in (" entries", "")]
     return next(
         (text for text in texts if len(text) <= room), f"  {scaled(scale.step, 4)} per cell"
     )
@@ -138,6 +139,7 @@ def _next_step(step: int) -> int:
 
 
 def _ruler(scale: _Scale, inner: int) -> Row:
+    """Return the row that names the first and the last index of the map."""
     left = count(scale.first)
     right = count(scale.last_of(scale.cells - 1))
     line = left.ljust(scale.cells - len(right)) + right
@@ -151,22 +153,24 @@ def _log(
     frame: ClusterFrame,
     part: NodeFrame,
     state: GroupSnapshot | None,
-    leading: GroupSnapshot | None,
+    leader_state: GroupSnapshot | None,
     scale: _Scale,
 ) -> list[Span]:
+    """Draw one node's log. A leader's marks are added only to the log of a node whose status is current."""
     if state is None:
         return [("– no report", "dim")]
     if state.last < scale.first:
         return [(f"← ends at {count(state.last)}" if state.last else "empty", "dim")]
     if not part.fresh or is_outdated(frame, part, state):
         return [("".join(text for text, _ in _cells(state, None, scale)), "dim")]
-    return merged(_cells(state, _peer(leading, part.node), scale))
+    return merged(_cells(state, _peer(leader_state, part.node), scale))
 
 
-def _peer(leading: GroupSnapshot | None, node: int) -> PeerSnapshot | None:
-    if leading is None:
+def _peer(leader_state: GroupSnapshot | None, node: int) -> PeerSnapshot | None:
+    """Return what the leader knows about a follower; None without a leader."""
+    if leader_state is None:
         return None
-    return next((peer for peer in leading.peers if peer.node == node), None)
+    return next((peer for peer in leader_state.peers if peer.node == node), None)
 
 
 def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> list[Span]:
@@ -190,19 +194,20 @@ def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> li
     else:
         found.append(("┃", "commit"))
     if peer is not None:
-        _mark(
-            found,
-            scale.cell(peer.match) + (peer.match > state.commit),
-            "•",
-            scale.cell(peer.match) < scale.cell(state.last),
-        )
-        beyond = scale.cell(peer.next)
-        _mark(found, beyond + 1, "▸", beyond > scale.cell(state.last))
+        match_cell = scale.cell(peer.match)
+        last_cell = scale.cell(state.last)
+        if match_cell < last_cell:
+            # The commit mark has moved the uncommitted cells one to the right.
+            _mark(found, match_cell + 1 if peer.match > state.commit else match_cell, "•")
+        next_cell = scale.cell(peer.next)
+        if next_cell > last_cell:
+            _mark(found, next_cell + 1, "▸")
     return found[: scale.cells + 1]
 
 
-def _mark(cells: list[Span], place: int, sign: str, wanted: bool) -> None:
-    if wanted and 0 <= place < len(cells) and cells[place][0] != "┃":
+def _mark(cells: list[Span], place: int, sign: str) -> None:
+    """Put a sign into a cell, unless that is outside the map or has the commit mark."""
+    if 0 <= place < len(cells) and cells[place][0] != "┃":
         cells[place] = (sign, "mark")
 
 

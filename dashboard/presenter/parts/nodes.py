@@ -5,6 +5,7 @@ Each column has a rank, and a narrow screen shows only the columns with the lowe
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from math import ceil
 from typing import Final
 
 from cluster.emulator.status import columns as declared
@@ -37,6 +38,11 @@ SPARK_STEP_MS: Final = 1_000
 SPARK_CELLS_MAX: Final = 60
 WORD_CELLS: Final = 16
 """Width of a node with its role, as ◐ n11 CANDIDATE, on the smallest screens."""
+_NAME_CELLS: Final = 7
+"""Width of a node without its role's word."""
+_BRIEF_CELLS_MIN: Final = 5
+_SPARK_CELLS_MIN: Final = 7
+_RANK_MAX: Final = 9
 NOTE_CELLS_MIN: Final = 7
 TITLE_FRAME_CELLS: Final = 5
 """What a box draws around its title."""
@@ -55,9 +61,11 @@ class _Column:
 
     @property
     def title(self) -> str:
+        """The column's title, in two lines if it has such a form."""
         return self.of.lines or self.of.title
 
     def cell(self, seen: Seen) -> Span:
+        """Return this column's text and style for a node."""
         return cells.notes(seen) if self.of is _NOTES else cells.CELLS[self.of](seen)
 
 
@@ -68,7 +76,7 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
         return tuple(fit([], size.width) for _ in range(size.height))
     inner = size.width - 2 if boxed else size.width
     seen = seen_by_node(picture, frame, view)
-    columns, spark = _chosen(inner, frame, max(len(cells.notes(x)[0]) for x in seen.values()))
+    columns, spark = _chosen(inner, frame, max(len(cells.notes(node)[0]) for node in seen.values()))
     rows = _titles(columns, spark, inner)
     past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
     ceiling = _ceiling(past)
@@ -101,7 +109,7 @@ def fault_spans(faults: Sequence[FaultTruth], room: int) -> list[Span]:
     for shown, fault in enumerate(reversed(faults)):
         sign, style = event_sign("stopped") if fault.action == "stop" else ("!", "warn")
         text = f"  {sign} {without_duration(fault.text)}"
-        left = "" if fault.left_ms is None else f" ({-(-fault.left_ms // 1_000)} s left)"
+        left = "" if fault.left_ms is None else f" ({ceil(fault.left_ms / 1_000)} s left)"
         more = f"  +{len(faults) - shown} more"
         free = room - width_of(spans) - len(left) - (len(more) if shown + 1 < len(faults) else 0)
         if spans and len(text) > free:
@@ -120,14 +128,7 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
-    cell = next(
-        (
-            wide
-            for wide in (*([WORD_CELLS + 3] if is_slow(frame) else []), WORD_CELLS, 7)
-            if (size.width // wide) * size.height >= len(frame.nodes)
-        ),
-        5,
-    )
+    cell = _brief_width(frame, size)
     rows: list[Row] = []
     per_row = max(1, size.width // cell)
     seen = seen_by_node(picture, frame, view)
@@ -143,6 +144,17 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     return (*rows, *[blank] * size.height)[: size.height]
 
 
+def _brief_width(frame: ClusterFrame, size: Size) -> int:
+    """Return the largest width per node with which all nodes fit into `size`."""
+    widths = [WORD_CELLS, _NAME_CELLS]
+    if is_slow(frame):
+        widths.insert(0, WORD_CELLS + 3)  # with room for the timer
+    for width in widths:
+        if (size.width // width) * size.height >= len(frame.nodes):
+            return width
+    return _BRIEF_CELLS_MIN
+
+
 def _brief(seen: Seen, cell: int) -> str:
     """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
     sign = seen.standing.sign
@@ -152,11 +164,9 @@ def _brief(seen: Seen, cell: int) -> str:
     if cell >= WORD_CELLS:
         return f"{sign} {seen.frame.names(seen.part.node)}{bar} {word}"
     words = f"{sign} {seen.frame.names(seen.part.node)}{bar}"
-    return (
-        words
-        if len(words) < cell or not bar
-        else f"{sign}{seen.frame.names.digit(seen.part.node)}{bar}"
-    )
+    if len(words) < cell or not bar:
+        return words
+    return f"{sign}{seen.frame.names.digit(seen.part.node)}{bar}"
 
 
 def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Column], int]:
@@ -169,16 +179,15 @@ def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Col
     if note_cells:
         always = sum(column.width + 1 for column in columns if not column.rank)
         room = max(NOTE_CELLS_MIN, inner - 3 - always)
-        columns.insert(
-            2, _Column(_NOTES, min(note_cells, room), int(room == NOTE_CELLS_MIN), "left")
-        )
-    if wide := max((len(part.name) for part in frame.parts), default=0):
-        columns.insert(1, _Column(declared.PART, max(4, wide), 0, "left"))
+        notes_rank = 1 if room == NOTE_CELLS_MIN else 0
+        columns.insert(2, _Column(_NOTES, min(note_cells, room), notes_rank, "left"))
+    if part_width := max((len(system_part.name) for system_part in frame.parts), default=0):
+        columns.insert(1, _Column(declared.PART, max(4, part_width), 0, "left"))
     if any(part.snapshot and part.snapshot.clock_offset_ns for part in frame.nodes):
         columns.append(_Column(declared.CLOCK, 6, 1))
-    for rank in range(9, -1, -1):
+    for rank in range(_RANK_MAX, -1, -1):
         used = 2 + sum(column.width + 1 for column in columns)
-        if inner - used >= 7 or rank == 0:
+        if inner - used >= _SPARK_CELLS_MIN or rank == 0:
             break
         columns = [column for column in columns if column.rank < rank]
     used = 2 + sum(column.width + 1 for column in columns)
@@ -204,23 +213,28 @@ def _guest_columns(frame: ClusterFrame) -> list[_Column]:
 def _with_watched_disks(columns: list[_Column], frame: ClusterFrame) -> list[_Column]:
     """Put the figures of all files in the place of the log's."""
     of_logs = declared.WAL_RATE, declared.PER_FSYNC, declared.FSYNCS, declared.FSYNC_TIMES
-    place = next(at for at, column in enumerate(columns) if column.of in of_logs)
+    place = next(index for index, column in enumerate(columns) if column.of in of_logs)
     rest = [column for column in columns[place:] if column.of not in of_logs]
     entries = [_Column(declared.PER_FSYNC, 7, 6)] if cells.counts_entries(frame) else []
     return [*columns[:place], *_OF_DISKS, *entries, *rest]
 
 
 def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
-    rows = []
-    for line, words in ((0, "applied"), (2, f"per s, last {spark} s" if spark >= 16 else "per s")):
-        titles = [_aligned(column.title.rpartition("\n")[line], column) for column in columns]
-        rows.append(
-            fit([(" ".join([" ", *titles, *([words] if spark >= 7 else [])]), "dim")], inner)
-        )
-    return rows
+    """Return the two rows of column titles. `spark` is the width of the small chart at the right."""
+    upper = [" "]
+    lower = [" "]
+    for column in columns:
+        first_line, _, second_line = column.title.rpartition("\n")
+        upper.append(_aligned(first_line, column))
+        lower.append(_aligned(second_line, column))
+    if spark >= _SPARK_CELLS_MIN:
+        upper.append("applied")
+        lower.append(f"per s, last {spark} s" if spark >= 16 else "per s")
+    return [fit([(" ".join(titles), "dim")], inner) for titles in (upper, lower)]
 
 
 def _row(seen: Seen, columns: list[_Column], spark: str, inner: int) -> Row:
+    """Return a node's row: the cursor, its value in each column, and its small chart."""
     chosen = seen.part.node == seen.view.selected
     spans: list[Span] = [("▸ " if chosen else "  ", "cursor")]
     for column in columns:
@@ -230,6 +244,7 @@ def _row(seen: Seen, columns: list[_Column], spark: str, inner: int) -> Row:
 
 
 def _aligned(text: str, column: _Column) -> str:
+    """Pad a text to the width of its column."""
     return text.ljust(column.width) if column.align == "left" else text.rjust(column.width)
 
 
@@ -275,20 +290,21 @@ _OF_DISKS: Final = (
 
 
 def map_summary(frame: ClusterFrame) -> str:
-    """Return one line for the title of the table; empty if no node tells."""
+    """Summarize the replicated map for the table's title: "[d] keys 120 · watches 2 · leases 0"; empty if unknown."""
     maps = [found for part in frame.nodes if (found := _map_of(part))]
     if not maps:
         return ""
     leader = frame.leader()
-    own = (leader and _map_of(frame.node(leader))) or maps[0]
-    watchers = sum(one.watchers for one in maps)
-    text = f"[d] keys {scaled(own.keys, 7)} · watches {watchers:,} · leases {own.leases:,}"
+    shown = (leader and _map_of(frame.node(leader))) or maps[0]
+    watchers = sum(snapshot.watchers for snapshot in maps)
+    text = f"[d] keys {scaled(shown.keys, 7)} · watches {watchers:,} · leases {shown.leases:,}"
     return (
-        f"{text} · {own.engine} writes {cells.amplification(own)} so far"
-        if own.user_bytes
+        f"{text} · {shown.engine} writes {cells.amplification(shown)} so far"
+        if shown.user_bytes
         else text
     )
 
 
 def _map_of(part: NodeFrame) -> MapSnapshot | None:
+    """Return the metrics of a node's map; None if it has none, or if its status is old."""
     return part.snapshot.map if part.fresh and part.snapshot and part.snapshot.map.engine else None

@@ -38,22 +38,22 @@ def table(
     lines = [[(column.title, "dim") for column in columns]]
     lines += [[(cell, "text") if isinstance(cell, str) else cell for cell in row] for row in rows]
     widths = {
-        at: min(column.width_max, max(cells(line[at][0]) for line in lines))
-        for at, column in enumerate(columns)
+        index: min(column.width_max, max(cells(line[index][0]) for line in lines))
+        for index, column in enumerate(columns)
     }
-    for at in reversed(range(len(columns))):
-        if columns[at].optional and sum(widths.values()) + _GAP * len(widths) > width:
-            del widths[at]
+    for index in reversed(range(len(columns))):
+        if columns[index].optional and sum(widths.values()) + _GAP * len(widths) > width:
+            del widths[index]
     found: list[Row] = []
     for place, line in enumerate(lines, -1):
         spans: list[Span] = [("▸" if place == chosen else " ", "cursor")]
         left = width - 1
-        for at, room in widths.items():
-            text = clip(line[at][0], min(room, left))
+        for index, room in widths.items():
+            text = clip(line[index][0], min(room, left))
             size = cells(text)
-            before = max(0, min(room, left) - size) if columns[at].align == "right" else 0
+            before = max(0, min(room, left) - size) if columns[index].align == "right" else 0
             after = min(room + _GAP, left) - size - before
-            spans += [(" " * before, "text"), (text, line[at][1]), (" " * after, "text")]
+            spans += [(" " * before, "text"), (text, line[index][1]), (" " * after, "text")]
             left -= room + _GAP
         found.append(highlighted((*spans, (" " * left, "text")), when=place == chosen))
     return found
@@ -62,13 +62,13 @@ def table(
 def labelled(values: Sequence[tuple[str, Span | str]], width: int) -> list[Row]:
     """Return a row for each label and its value. A long value continues below itself."""
     indent = max((cells(label) for label, _ in values), default=0) + 1 + _GAP
-    return [
-        ((padded(f" {'' if number else label}", indent), "dim"), *row)
-        for label, value in values
-        for number, row in enumerate(
-            wrapped([(value, "text") if isinstance(value, str) else value], width - indent)
-        )
-    ]
+    rows: list[Row] = []
+    for label, value in values:
+        span = (value, "text") if isinstance(value, str) else value
+        for number, row in enumerate(wrapped([span], width - indent)):
+            prefix = f" {label}" if number == 0 else " "
+            rows.append(((padded(prefix, indent), "dim"), *row))
+    return rows
 
 
 def paragraph(text: str, width: int, style: str = "dim") -> list[Row]:

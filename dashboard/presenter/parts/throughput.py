@@ -46,7 +46,9 @@ def note_gaps(line: list[Span], samples: Sequence[Sample], picture: Picture) -> 
     """Write "no data", or dots, where the cluster ran but nothing is known, so that nobody reads the gap as idle time."""
     began_ms = (picture.frame and picture.frame.started_unix_ms) or picture.oldest_ms
     start = 0
-    for is_gap, run in groupby(not x.members and x.unix_ms > began_ms for x in samples):
+    for is_gap, run in groupby(
+        not sample.members and sample.unix_ms > began_ms for sample in samples
+    ):
         length = len(list(run))
         if is_gap:
             words = NO_DATA if length >= len(NO_DATA) else ""
@@ -74,8 +76,8 @@ def measure_of(frame: ClusterFrame | None) -> Measure:
         return Measure("WAL of each node", Sample.wal_bytes_per_s)
 
     def answered(sample: Sample, node: int) -> float | None:
-        own = sample.clients.by_node.get(frame.names(node)) if sample.clients else None
-        return None if own is None else own.answered_per_s
+        figures = sample.clients.by_node.get(frame.names(node)) if sample.clients else None
+        return None if figures is None else figures.answered_per_s
 
     return Measure("Operations at each node", answered, "/s")
 
@@ -91,7 +93,9 @@ class ThroughputLanes:
         self.measure = measure = measure_of(picture.frame)
         self.top = max(SCALE_MIN, median_ceiling(sample.written for sample in self._samples))
         if measure.unit:  # one node may get all of the traffic
-            values = (measure.of(x, node) or 0 for x in self._samples for node in x.members)
+            values = (
+                measure.of(sample, node) or 0 for sample in self._samples for node in sample.members
+            )
             self.top = nice_ceiling(max(values, default=0))
         for cell, event in recent_events(picture, cells, step_ms):
             if event.kind in MARKS and event.group in (None, group):
@@ -114,12 +118,16 @@ class ThroughputLanes:
         return [merged(line) for line in lines]
 
     def _lines(self, node: int, height: int) -> list[list[Span]]:
+        """Draw a node's chart as `height` lines of single cells, from the top, without the marks of events."""
         top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the tracks
         values = [self.measure.of(sample, node) for sample in self._samples]
         values = [value and min(value, self.top) for value in values]
         styles = ["good" if leader == node else "calm" for leader in self._leaders]
         lines = [
-            [(column(v, top, height, line), style) for v, style in zip(values, styles, strict=True)]
+            [
+                (column(value, top, height, line), style)
+                for value, style in zip(values, styles, strict=True)
+            ]
             for line in range(height, 0, -1)
         ]
         note_gaps(lines[-1], self._samples, self._picture)

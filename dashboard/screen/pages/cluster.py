@@ -12,15 +12,20 @@ from dashboard.screen.time_travel import TimeTravel
 
 def move(deck: Deck, step: int) -> None:
     """Select another event while their list is open, or else another node."""
-    (_move_event if deck.view.listing else move_node)(deck, step)
+    if deck.view.listing:
+        _move_event(deck, step)
+    else:
+        move_node(deck, step)
 
 
 def _move_event(deck: Deck, step: int) -> None:
+    """Select another event, if their list is open."""
     if deck.view.listing:
         deck.view = deck.events.moved(deck.view, step)
 
 
 def _open(deck: Deck) -> None:
+    """Open the selected node's page, or in the list of events, go to the selected event."""
     if not deck.view.listing:
         deck.turn_to("node")
     elif (event := deck.events.chosen(deck.view)) is not None:
@@ -28,6 +33,7 @@ def _open(deck: Deck) -> None:
 
 
 def _choose_event(deck: Deck) -> None:
+    """Open the list of events, or close it."""
     if deck.view.listing:
         deck.view = deck.events.left(deck.view)
     elif (opened := deck.events.opened(deck.view)) is None:
@@ -38,6 +44,8 @@ def _choose_event(deck: Deck) -> None:
 
 
 def _filter(deck: Deck) -> None:
+    """Ask for the words by which the events are filtered."""
+
     def entered(words: str) -> None:
         deck.view = replace(deck.view, filter=words)
         deck.turn_to("main")
@@ -46,6 +54,7 @@ def _filter(deck: Deck) -> None:
 
 
 def _back(deck: Deck) -> None:
+    """Close the list of events, or else clear their filter."""
     if deck.view.listing:
         deck.view = deck.events.left(deck.view)
     elif deck.view.filter:

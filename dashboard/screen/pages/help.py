@@ -10,6 +10,7 @@ from dashboard.screen.keys import Key, PageSpec, paging, scroll, up_and_down
 
 
 def _toggle(deck: Deck) -> None:
+    """Open the help for the present page, or return from the help to that page."""
     view = deck.view
     if view.page == "help":
         deck.view = replace(view, page=view.helped, scroll=0, search="")
@@ -19,14 +20,17 @@ def _toggle(deck: Deck) -> None:
 
 
 def _search(deck: Deck, words: str) -> None:
+    """Show only the lines of the help that contain the words."""
     deck.view = replace(deck.view, search=words, scroll=0)
 
 
 def _ask(deck: Deck) -> None:
+    """Ask what to search for."""
     deck.dialog = Prompt("Search the help", deck.view.search, partial(_search, deck), "fsync")
 
 
 def _back(deck: Deck) -> None:
+    """Clear the search, or else close the help."""
     if deck.view.search:
         _search(deck, "")
     else:

@@ -18,15 +18,18 @@ from dashboard.screen.tuning import Tuning
 
 
 def _select(deck: Deck, control: str) -> None:
+    """Put the cursor on a knob or button."""
     deck.view = replace(deck.view, lab=deck.view.lab._replace(control=control))
 
 
 def _move(deck: Deck, step: int) -> None:
+    """Move the cursor through the knobs, wrapping around at the ends."""
     shown = controls(deck.frame)
     _select(deck, shown[(shown.index(selected(deck.frame, deck.view)) + step) % len(shown)])
 
 
 def _turn(deck: Deck, direction: int) -> None:
+    """Turn the selected knob to its previous (-1) or next (1) value."""
     control = selected(deck.frame, deck.view)
     wanted = deck.view.lab.control
     if wanted != control and wanted in KNOBS and KNOBS[wanted].part == "hardware":
@@ -36,6 +39,7 @@ def _turn(deck: Deck, direction: int) -> None:
 
 
 def _edit(deck: Deck) -> None:
+    """Press the selected button, or edit the selected knob's value."""
     if (control := selected(deck.frame, deck.view)) == POWER:
         deck.part(Tuning).cut_power()
     else:
@@ -43,11 +47,12 @@ def _edit(deck: Deck) -> None:
 
 
 def _chart(deck: Deck, figure: int | None) -> None:
+    """Chart the metric with this index; None restores the default."""
     deck.view = replace(deck.view, lab=deck.view.lab._replace(figure=figure))
 
 
 def _chart_next(deck: Deck) -> None:
-    """Under a load of records, the disks come between the last figure and the first."""
+    """Chart the next metric. Under a load of records, the disks (None) follow the last metric."""
     frame = deck.frame
     view = deck.view
     changes = changes_of(deck.time.events_around[0])
@@ -59,17 +64,19 @@ def _chart_next(deck: Deck) -> None:
     elif frame and frame.knobs and frame.knobs.writes_records:
         places = (*places, None)
         shown = view.lab.figure
-    _chart(deck, places[(places.index(shown) + 1) % len(places) if shown in places else 0])
+    following = (places.index(shown) + 1) % len(places) if shown in places else 0
+    _chart(deck, places[following])
 
 
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:
+    """Handle a click: select, turn or edit a knob, or choose the metric to chart."""
     if (found := control_at(deck.view, panel_size(size, deck.frame), x, y, deck.frame)) is not None:
-        control, part = found
+        control, direction = found  # 0 is the value, and None the label
         _select(deck, control)
-        if part:
-            _turn(deck, part)
-        elif part is not None:
+        if direction == 0:
             _edit(deck)
+        elif direction is not None:
+            _turn(deck, direction)
     elif deck.frame and deck.frame.sweep:
         _chart_next(deck)
     elif (row := figure_at(size, x, y)) is not None:
@@ -82,13 +89,13 @@ def typed_key(typed: str) -> Key | None:
     text = " ".join(typed.split())
     verb, _, rest = re.sub(r"^tune --sweep[ =]", "sweep ", text).partition(" ")
     key = next((key for key in _KEYS if key.command == verb.lower()), None)
-    if key is None or not rest or any(x.command.startswith(text.lower()) for x in _KEYS):
+    if key is None or not rest or any(other.command.startswith(text.lower()) for other in _KEYS):
         return None
     if key.command in log_verbs.HELP:
         return replace(key, run=lambda deck: log_verbs.run(deck, key.command, rest))
-    return (
-        replace(key, run=lambda deck: sweeps.sweep(deck, rest)) if key.command == "sweep" else None
-    )
+    if key.command == "sweep":
+        return replace(key, run=lambda deck: sweeps.sweep(deck, rest))
+    return None
 
 
 _KEYS: Final = (

@@ -13,10 +13,13 @@ from dashboard.sources.map_keys import MapKeys
 
 
 class _Reader:
+    """Reads the selected node's keys for the page."""
+
     def __init__(self, data_dir: Path) -> None:
         self._keys = MapKeys(data_dir)
 
     def poll(self, deck: Deck) -> Beside | None:
+        """Return the newest listing; None while the past is shown, so that the last listing stays."""
         if deck.view.mode != "live":
             return None
         return Beside(listing=self._keys.listing(deck.view.selected, deck.view.prefix))
@@ -26,14 +29,17 @@ class _Reader:
 
 
 def _set_prefix(deck: Deck, prefix: str) -> None:
+    """List only the keys with this prefix, from the top."""
     deck.view = replace(deck.view, prefix=prefix, scroll=0)
 
 
 def _ask(deck: Deck) -> None:
+    """Ask for a prefix."""
     deck.dialog = Prompt("Keys that begin with", deck.view.prefix, partial(_set_prefix, deck))
 
 
 def _back(deck: Deck) -> None:
+    """Clear the prefix, or else leave the page."""
     if deck.view.prefix:
         _set_prefix(deck, "")
     else:
@@ -41,8 +47,12 @@ def _back(deck: Deck) -> None:
 
 
 def _has_content(deck: Deck) -> bool:
+    """Tell whether the page deserves a tab: some node has keys, watches or leases."""
     reports = (part.reported for part in deck.frame.nodes) if deck.frame else ()
-    return any(one and (one.map.keys or one.map.watchers or one.map.leases) for one in reports)
+    return any(
+        report and (report.map.keys or report.map.watchers or report.map.leases)
+        for report in reports
+    )
 
 
 _KEYS: Final = (

@@ -73,11 +73,21 @@ class Messages:
             self._known_at = (now_ms, view.group)
         write = self._followed
         events, _ = self._deck.time.events_around
-        origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
-        if self._shown is None or self._shown[0] != (origin, write and now_ms):
-            self._shown = (origin, write and now_ms), self._make_traffic()
+        inputs = (
+            self._known,
+            write,
+            now_ms if write else None,  # the write's progress depends on the time
+            events[-1:],
+            view.group,
+            view.messages.only,
+            view.messages.opened,
+            view.page,
+        )
+        if self._shown is None or self._shown[0] != inputs:
+            self._shown = inputs, self._make_traffic()
+        _, traffic = self._shown
         earlier = self.stage_frame if wants_traffic(frame) else None
-        return self._shown[1]._replace(until_ms=earlier.unix_ms if earlier else None)
+        return traffic._replace(until_ms=earlier.unix_ms if earlier else None)
 
     @property
     def stage_frame(self) -> ClusterFrame | None:
@@ -115,6 +125,7 @@ class Messages:
             self._runner.writer.forget()
 
     def _make_traffic(self) -> Traffic:
+        """Prepare the known records for the page: add the followed write, apply the filter, and group them into lines."""
         records = self._known
         view = self._deck.view
         frame = self._deck.frame
@@ -157,6 +168,7 @@ class Messages:
     # ---- choosing --------------------------------------------------------------------------
 
     def _choose(self, sequence: int | None) -> None:
+        """Select the line with this record; None follows the newest messages."""
         self._deck.view = replace(
             self._deck.view, messages=self._deck.view.messages._replace(chosen=sequence)
         )
@@ -218,30 +230,30 @@ class Messages:
 
     # ---- by hand ---------------------------------------------------------------------------
 
-    def _verb(self, name: str, selector: str, key: str) -> None:
-        if self._deck.view.mode != "live":
-            self._deck.part(
-                TimeTravel
-            ).to_present()  # a verb affects the present, so show the present
+    def _run_verb(self, name: str, selector: str, key: str) -> None:
+        """Run a verb on the cluster. The events name the pressed `key` as its cause."""
+        if self._deck.view.mode != "live":  # a verb affects the present, so show the present
+            self._deck.part(TimeTravel).to_present()
         action = next(action for action in self._deck.part(Faults).actions if action.name == name)
         self._deck.part(Faults).act(action, selector, f"you ({key})")
 
     def hold_network(self) -> None:
         """Hold all messages and timers, or release them."""
-        self._verb("net-release" if is_held(self._deck.source.latest()) else HOLD, "all", "h")
+        self._run_verb("net-release" if is_held(self._deck.source.latest()) else HOLD, "all", "h")
 
     def time_out(self) -> None:
         """Let the selected node's timer expire."""
-        self._verb("timeout", self._deck.names(self._deck.view.selected), "a")
+        self._run_verb("timeout", self._deck.names(self._deck.view.selected), "a")
 
     def deliver(self) -> None:
         """Deliver the selected held message, or else the oldest."""
         if self.chosen_line() is None and self._deck.view.mode == "live" and (held := self._held()):
-            self._hand_over("net-deliver", held[0], "g")
+            self._act_on_message("net-deliver", held[0], "g")
         else:
             self.on_chosen("net-deliver", "g")
 
     def _held(self) -> list[MessageRecord]:
+        """Return the held messages that the user has not yet delivered or dropped."""
         records = self.traffic.records
         return [r for r in records if r.fate == "held" and r.sequence not in self._handled]
 
@@ -251,7 +263,7 @@ class Messages:
         if self._deck.view.mode != "live":
             self._deck.say("this is the past; G returns to the present")
         elif line is not None and (record := line.records[0]).fate == "held":
-            self._hand_over(name, record, key)
+            self._act_on_message(name, record, key)
             if name != "net-copy":
                 held = self._held()
                 later = [other for other in held if other.at_us >= record.at_us] or held
@@ -267,18 +279,20 @@ class Messages:
                 f"no held message is shown; a lets the timer of {self._deck.names(self._deck.view.selected)} expire"
             )
 
-    def _hand_over(self, name: str, record: MessageRecord, key: str) -> None:
+    def _act_on_message(self, name: str, record: MessageRecord, key: str) -> None:
+        """Deliver, drop or copy one held message. Unless it is copied, it is not offered again."""
         if name != "net-copy":
-            still = {other.sequence for other in self._known if other.fate == "held"}
-            self._handled = self._handled & still | {record.sequence}
+            still_held = {other.sequence for other in self._known if other.fate == "held"}
+            self._handled = (self._handled & still_held) | {record.sequence}
         sender, _, number = record.id.rpartition(".")
-        self._verb(name, f"{sender} --id {number}", key)
+        self._run_verb(name, f"{sender} --id {number}", key)
 
     def ask_write(self) -> None:
         """Ask for a key to write."""
         self._deck.dialog = Prompt("Write KEY=VALUE", "", self._write, "colour=blue")
 
     def _write(self, typed: str) -> None:
+        """Write the typed KEY=VALUE to the cluster, and follow that write."""
         assert self._runner is not None
         key, is_pair, value = typed.partition("=")
         if not key.strip() or not is_pair:
@@ -289,12 +303,13 @@ class Messages:
 
 
 def _roles(frame: ClusterFrame, group: int) -> object:
-    """Return what the stage shows at once: the roles, the terms and the faults."""
+    """Return a value that changes with the roles, terms and faults, which the ring must show without delay."""
     terms = [part.figure("term", group) for part in frame.nodes]
     return standings(frame, group), terms, [fault.number for fault in frame.faults]
 
 
 def _move(deck: Deck, step: int) -> None:
+    """Move the selection by `step` lines."""
     deck.part(Messages).move(step)
 
 

@@ -19,6 +19,8 @@ from dashboard.sources.node_files import read_node_files
 
 
 def _reader(data_dir: Path) -> FileReader:
+    """Return the reader of the selected node's files, threads and output."""
+
     def job(deck: Deck) -> Callable[[], Beside]:
         node = deck.view.selected
         part = deck.frame.node(node) if deck.frame else None
@@ -29,10 +31,12 @@ def _reader(data_dir: Path) -> FileReader:
 
 
 def _show(deck: Deck, place: int) -> None:
+    """Show the pane with this index, from its top."""
     deck.view = replace(deck.view, tab=place % len(TABS), scroll=0)
 
 
 def _next_pane(deck: Deck) -> None:
+    """Show the next pane. From another page, open the overview."""
     if deck.view.page == "node":
         _show(deck, deck.view.tab + 1)
     else:
@@ -40,6 +44,7 @@ def _next_pane(deck: Deck) -> None:
 
 
 def _zoom(deck: Deck) -> None:
+    """Hide or show the table of nodes above the pane. From another page, open the overview first."""
     if deck.view.page != "node":
         deck.turn_to("overview")
     deck.view = replace(deck.view, zoomed=not deck.view.zoomed)
@@ -57,6 +62,7 @@ def _turn_peer(deck: Deck, step: int) -> None:
 
 
 def _wheel(deck: Deck, step: int) -> None:
+    """Let the mouse wheel select a peer among the links, or a node in the overview."""
     if deck.view.pane == "links":
         _turn_peer(deck, step)
     elif deck.view.pane == "overview":
@@ -64,6 +70,7 @@ def _wheel(deck: Deck, step: int) -> None:
 
 
 def _click(deck: Deck, x: int, y: int, _: Size) -> None:
+    """Show the pane whose name in the first row was clicked."""
     if y == 0 and (place := pane_at(deck.names(deck.view.selected), deck.view, x)) is not None:
         _show(deck, place)
 

@@ -16,6 +16,7 @@ _IN_FOOTER: Final = ("back", "write")
 
 
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:
+    """Select the node whose box or log was clicked."""
     if deck.frame and (node := node_at(deck.frame, deck.view, size, x, y)):
         deck.select(node)
 

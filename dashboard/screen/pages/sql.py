@@ -13,10 +13,13 @@ from dashboard.sources.queries import Queries
 
 
 class _Reader:
+    """Runs the page's query again and again."""
+
     def __init__(self, data_dir: Path) -> None:
         self._queries = Queries(data_dir)
 
     def poll(self, deck: Deck) -> Beside | None:
+        """Return the newest answer; None while the past is shown."""
         view = deck.view
         return Beside(answer=self._queries.answer(view.query)) if view.mode == "live" else None
 
@@ -25,13 +28,15 @@ class _Reader:
 
 
 def _has_tables(deck: Deck) -> bool:
-    """Each distributed log is a table, and so is the telemetry. A recording cannot be queried."""
+    """Tell whether there is anything to query: a distributed log (telemetry is one), and no recording is shown."""
     if deck.frame is None or deck.view.mode == "replay":
         return False
     return any(report.total for report in dlog.reports(deck.frame).values())
 
 
 def _ask(deck: Deck) -> None:
+    """Ask for a query. An empty answer keeps the present one."""
+
     def entered(query: str) -> None:
         deck.view = replace(deck.view, query=query or deck.view.query, scroll=0)
 

@@ -18,6 +18,7 @@ from dashboard.sources.microscope import Microscope
 
 
 def _reader(data_dir: Path) -> FileReader:
+    """Return the reader of the selected node's WAL. It keeps its place until another node is selected."""
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], Beside]:
@@ -26,12 +27,13 @@ def _reader(data_dir: Path) -> FileReader:
         status = deck.frame
         microscope = microscope_of(view.selected)
         is_held = view.scroll != 0
-        return lambda: Beside(sight=microscope.look(status, view.sought, is_held=is_held))
+        return lambda: Beside(sight=microscope.read(status, view.sought, is_held=is_held))
 
     return FileReader(job)
 
 
 def _open(deck: Deck) -> None:
+    """Open the page, at the followed write if there is one."""
     deck.turn_to("wal")
     _go_to_write(deck)
 
@@ -43,17 +45,20 @@ def _go_to_write(deck: Deck) -> None:
 
 
 def _move(deck: Deck, step: int) -> None:
+    """Move the selection by `step` frames, but not beyond the listed ones."""
     if (sight := deck.beside.sight) is not None and sight.frames:
         chosen = sight.chosen(deck.view.scroll - step)
         deck.view = replace(deck.view, scroll=sight.chosen(0) - chosen)
 
 
 def _ask_place(deck: Deck) -> None:
+    """Ask for an index or a key to go to."""
     title = "Go to an index, or to the newest entry of a key"
     deck.dialog = Prompt(title, "", partial(_seek, deck), "1377, colour, or key 42")
 
 
 def _seek(deck: Deck, typed: str) -> None:
+    """Go to a typed index ("1,377") or key ("colour", "key 42"). An empty text follows the log again."""
     sought = None
     group = deck.view.group
     if re.fullmatch(r"[0-9][0-9,]{0,24}", typed):

@@ -12,5 +12,5 @@ def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path, mon
     with open_wal(tmp_path / "n1" / "wal") as log:
         log.append(b"first")
         monkeypatch.setattr(Outline, "take_sync", lambda *_: log.append(b"more"))
-        sight = Microscope(1, tmp_path).look()
+        sight = Microscope(1, tmp_path).read()
     assert sight.tail == Tail("newer frames")

@@ -54,7 +54,7 @@ def indexes(sight) -> list[int]:
 def test_the_microscope_shows_the_frames_that_a_survey_finds(log, tmp_path):
     append(log, 1, [b"one", b"two"])
     append(log, 3, [b"three" * 100])
-    sight = Microscope(2, tmp_path).look()
+    sight = Microscope(2, tmp_path).read()
     found = [s for s in walk(OsFilesystem(), str(tmp_path / "n2" / "wal")) if s.header is not None]
     assert [frame.decoded.sight for frame in sight.frames] == [
         s._replace(frame=None) for s in found
@@ -71,9 +71,9 @@ def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
     microscope = Microscope(2, tmp_path)
     log.flush().wait()
     append(log, 1, [b"one"])
-    before = microscope.look()
+    before = microscope.read()
     append(log, 2, [b"two"])
-    after = microscope.look()
+    after = microscope.read()
     assert after.frames[: len(before.frames) - 1] == before.frames[:-1]
     assert after.frames[-2].content == before.frames[-1].content
     assert (before.frames[-1].decoded.fsync, after.frames[-2].decoded.fsync) == (None, 2)
@@ -86,23 +86,23 @@ def test_the_microscope_stops_where_the_nodes_status_ends(log, tmp_path):
     status = status_of(log)
     append(log, 2, [b"two"])
     microscope = Microscope(2, tmp_path)
-    sight = microscope.look(status)
+    sight = microscope.read(status)
     assert b"one" in sight.frames[-1].content
     assert sight.frames[-1].decoded.fsync
     assert sight.tail == Tail("newer frames")
-    assert b"two" in microscope.look().frames[-1].content
+    assert b"two" in microscope.read().frames[-1].content
 
 
 def test_a_torn_tail_is_marked(log, tmp_path):
     append(log, 1, [b"one"])
     append(log, 2, [b"two" * 500])
-    sight = Microscope(2, tmp_path).look()
+    sight = Microscope(2, tmp_path).read()
     last = sight.frames[-1].decoded.sight
     path = tmp_path / "n2" / "wal" / sight.segment
     with path.open("r+b") as file:
         file.seek((last.position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 700)
         file.write(bytes(800))
-    torn = Microscope(2, tmp_path).look()
+    torn = Microscope(2, tmp_path).read()
     assert torn.tail.is_bad
     assert "TORN" in torn.tail.words
     assert "body CRC" in torn.tail.words
@@ -117,16 +117,16 @@ def test_damage_in_the_log_of_a_running_node_is_shown_with_all_later_entries(
     for index in (1, 2, 3):
         append(log, index, [b"entry"])
     microscope = Microscope(2, tmp_path)
-    position = microscope.look(status_of(log)).frames[damaged - 4].decoded.sight.position
+    position = microscope.read(status_of(log)).frames[damaged - 4].decoded.sight.position
     with (tmp_path / "n2/wal/00000001.wal").open("r+b") as file:
         file.seek((position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 5)
         file.write(b"?")
     microscope = microscope if was_open else Microscope(2, tmp_path)
-    sight = microscope.look(status_of(log, unsynced))
+    sight = microscope.read(status_of(log, unsynced))
     assert sight.damage.position == position
     assert "being written" not in sight.tail.words
     append(log, 4, [b"entry"])
-    assert indexes(microscope.look(status_of(log))) == [x for x in (1, 2, 3, 4) if x != damaged]
+    assert indexes(microscope.read(status_of(log))) == [x for x in (1, 2, 3, 4) if x != damaged]
 
 
 @pytest.mark.parametrize("sought", [Sought(0, 108), Sought(0, key=b"key/108")])
@@ -137,34 +137,34 @@ def test_the_microscope_stays_at_a_sought_entry_of_an_older_segment(log, tmp_pat
 
     write(1, 3_000)
     microscope = Microscope(2, tmp_path)
-    assert 108 not in indexes(microscope.look())
-    before = microscope.look(sought=sought)
+    assert 108 not in indexes(microscope.read())
+    before = microscope.read(sought=sought)
     assert [index for index, _ in before.frames[before.chosen(0)].decoded.actions] == [108]
     write(3_001, 6_000)
-    assert microscope.look(sought=sought).frames == before.frames
-    assert 5_991 in indexes(microscope.look())
+    assert microscope.read(sought=sought).frames == before.frames
+    assert 5_991 in indexes(microscope.read())
 
 
 def test_an_entry_that_comes_later_is_found_then(log, tmp_path):
     append(log, 1, [put(b"a")])
     microscope, sought = Microscope(2, tmp_path), Sought(0, key=b"b")
-    assert microscope.look(sought=sought).found is None
+    assert microscope.read(sought=sought).found is None
     append(log, 2, [put(b"b")])
-    assert microscope.look(sought=sought).found is not None
+    assert microscope.read(sought=sought).found is not None
 
 
 def test_a_list_in_which_the_user_has_moved_stays(log, tmp_path):
     append(log, 1, [b"one"])
     microscope = Microscope(2, tmp_path)
-    microscope.look()
+    microscope.read()
     append(log, 2, [b"two"])
-    assert indexes(microscope.look(is_held=True)) == [1]
+    assert indexes(microscope.read(is_held=True)) == [1]
 
 
 def test_what_is_not_there_is_said(tmp_path):
-    assert "No such file" in Microscope(7, tmp_path).look().problem
+    assert "No such file" in Microscope(7, tmp_path).read().problem
     (tmp_path / "n1" / "wal").mkdir(parents=True)
-    assert "no segment" in Microscope(1, tmp_path).look().problem
+    assert "no segment" in Microscope(1, tmp_path).read().problem
 
 
 @pytest.mark.linux

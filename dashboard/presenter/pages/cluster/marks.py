@@ -28,14 +28,15 @@ def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dic
         if event.kind in _WORDS and event.group in (None, group):
             found.setdefault((cell, event.kind), []).append(event)
     marks = {}
-    free = cells
+    leftmost_mark = cells
     for (cell, kind), events in found.items():
         mark = events[0]
         nodes = len({event.node for event in events})
         if kind not in _OWN_TEXT and nodes > 1:
             mark = replace(mark, node=None, text=f"{nodes} nodes {_WORDS[kind]}")
-        if (free := min(cell, free - 1)) >= 0:
-            marks[free] = mark
+        leftmost_mark = min(cell, leftmost_mark - 1)
+        if leftmost_mark >= 0:
+            marks[leftmost_mark] = mark
     return dict(reversed(marks.items()))
 
 
@@ -60,6 +61,7 @@ def draw_marks(lines: Sequence[list[Span]], marks: dict[int, Event], picture: Pi
 
 
 def _label(event: Event, picture: Picture) -> str:
+    """Return the words beside an event's mark, such as "n2 killed"."""
     if event.kind == TUNED:
         return new_values(event.text)
     if event.kind in _OWN_TEXT or event.node is None:

@@ -18,14 +18,14 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
     bars = size.height - 3
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
-    past = [x.clients and x.clients.all for x in samples]
-    answered = [one.answered_per_s if one else None for one in past]
-    errors = [one.errors_per_s if one else 0 for one in past]
+    history = [sample.clients and sample.clients.all for sample in samples]
+    answered = [figures.answered_per_s if figures else None for figures in history]
+    errors = [figures.errors_per_s if figures else 0 for figures in history]
     top = close_ceiling(max(filter(None, answered), default=0))
     scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
     rows: list[Row] = []
     for line in range(bars, 0, -1):
-        signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in answered]
+        signs = [(column(rate, top, bars, line), "bar" if rate else "dim") for rate in answered]
         if line == 1:
             note_gaps(signs, samples, picture)
         rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
@@ -37,6 +37,7 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
 
 
 def _title(clients: ClientFigures, *, is_current: bool) -> list[Span]:
+    """Return the chart's title: "Operations/s 1,200  median 3.1 ms  workload register"."""
     now = clients.all
     title = [("Operations/s ", "title")]
     if is_current:

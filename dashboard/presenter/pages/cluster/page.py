@@ -52,34 +52,38 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         table = min(table_height(picture, size.width), size.height - EVENTS_BELOW_CHART)
         events = news_rows(picture, view, Size(size.width, size.height - table))
         return table_of_nodes(picture, view, Size(size.width, table)) + events
-    (width, height) = size
+    width, height = size
     nodes = len(frame.nodes)
     seen = seen_by_node(picture, frame, view)
-    notes = len(_fault_rows(picture, view, seen.values(), 0, width))
-    spare = height - (nodes + 1 + notes) - EVENTS_MIN
-    tiles = 6 if spare >= 2 * nodes + 18 else 4 if spare >= 4 else 3
+    fault_height = len(_fault_rows(picture, view, seen.values(), 0, width))
+    tile_height = _tile_height(nodes, spare=height - (nodes + 1 + fault_height) - EVENTS_MIN)
     events_min = max(EVENTS_MIN, height // 3) if view.chosen is not None else EVENTS_MIN
-    shown = nodes_shown(frame, view, height - tiles - 1 - notes - events_min)
-    rest = height - tiles - 1 - notes - len(shown)
-    has_room = width >= WIDE and has_roles(frame) and rest >= nodes + 2
-    has_room &= not has_traffic(frame) or commit_index(frame, view.group) is not None
-    bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if has_room else 0)
+    below_titles = height - tile_height - 1 - fault_height
+    shown = nodes_shown(frame, view, below_titles - events_min)
+    rest = below_titles - len(shown)
+    logs_fit = width >= WIDE and has_roles(frame) and rest >= nodes + 2
+    logs_fit &= not has_traffic(frame) or commit_index(frame, view.group) is not None
+    bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if logs_fit else 0)
     has_chart = view.chosen is None and (frame.clients is not None or counts_writes(frame))
     has_partitions = view.chosen is None and kafka.is_real(frame) and frame.clients is None
-    lane = 1
+    node_height = 1
     if view.chosen is None and not has_partitions and has_wide_past(frame, view.group, width):
-        lane = max(1, min(LANE_ROWS_MAX, 1 + (rest - bottom - CHART_ROWS * has_chart) // nodes))
-    rest -= (lane - 1) * len(shown)
+        spare = rest - bottom - (CHART_ROWS if has_chart else 0)
+        node_height = max(1, min(LANE_ROWS_MAX, 1 + spare // nodes))
+    rest -= (node_height - 1) * len(shown)
 
-    rows = tile_rows(picture, view, seen, Size(width, tiles))
-    rows += table_rows([seen[part.node] for part in shown], width, height=lane)
-    rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:notes]
+    rows = tile_rows(picture, view, seen, Size(width, tile_height))
+    rows += table_rows([seen[part.node] for part in shown], width, height=node_height)
+    rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:fault_height]
     if kafka.is_real(frame) and frame.clients is None:  # its partitions take the place of rates
         if has_partitions and rest - bottom > 3:
             rows += partitions_box(frame, Size(width, rest - bottom))
         return rows + news_rows(picture, view, Size(width, height - len(rows)))
-    room_max = rest - (nodes + 2 if has_room else EVENTS_MIN)
-    chart = Size(width, max(ROWS_MIN, rest - bottom) if room_max >= ROWS_MIN else int(room_max > 0))
+    room_max = rest - (nodes + 2 if logs_fit else EVENTS_MIN)
+    chart_height = max(ROWS_MIN, rest - bottom)
+    if room_max < ROWS_MIN:
+        chart_height = 1 if room_max > 0 else 0  # only the chart's title, or nothing
+    chart = Size(width, chart_height)
     if has_chart and chart.height:
         clients = frame.clients
         if clients:
@@ -87,14 +91,27 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         else:
             rows += writes_rows(picture, chart, view.group)
     bottom = height - len(rows)
-    if not (has_room and _have_logs_news(picture, view, seen.values())):
+    if not (logs_fit and _have_logs_news(picture, view, seen.values())):
         return rows + news_rows(picture, view, Size(width, bottom))
     logs = log_rows(picture, view, Size(width // 3, bottom))
     return rows + side_by_side(news_rows(picture, view, Size(width - width // 3, bottom)), logs)
 
 
+def _tile_height(nodes: int, spare: int) -> int:
+    """Return the height of the tiles, given the rows that the table and the events leave spare."""
+    if spare >= 2 * nodes + 18:
+        return 6  # value, detail and a small chart
+    if spare >= 4:
+        return 4  # value and detail
+    return 3
+
+
 def essence(frame: ClusterFrame, group: int) -> object:
-    """Return what must appear at once when it changes. All else on this page can wait for the next second."""
+    """Return a value that changes whenever this page must be redrawn at once.
+
+    The controller compares it between frames. Everything else on the page can wait for the next
+    second.
+    """
     nodes = [
         (
             x.process.state,
@@ -106,10 +123,14 @@ def essence(frame: ClusterFrame, group: int) -> object:
         )
         for x in frame.nodes
     ]
-    states = [(x.role, x.term, x.leader, x.commit) for y in frame.nodes if (x := y.group(group))]
+    states = [
+        (state.role, state.term, state.leader, state.commit)
+        for node_frame in frame.nodes
+        if (state := node_frame.group(group))
+    ]
     timers = frame.unix_ms if is_slow(frame) else None
-    own = frame.name, frame.events[-1:], frame.faults, frame.knobs, frame.load, frame.clients
-    return nodes, states, timers, own
+    cluster = frame.name, frame.events[-1:], frame.faults, frame.knobs, frame.load, frame.clients
+    return nodes, states, timers, cluster
 
 
 def _have_logs_news(picture: Picture, view: View, nodes: Iterable[Seen]) -> bool:
@@ -138,7 +159,9 @@ def _fault_rows(
         for seen in nodes
         if seen.standing.style == "warn" and note(seen) != "catching up"
     )
-    said = {x.note or x.word: MEANINGS[x.word] for x in states if x.word in MEANINGS}
+    said = {
+        state.note or state.word: MEANINGS[state.word] for state in states if state.word in MEANINGS
+    }
     meanings = [(f"  {word}: {meaning} ", "dim") for word, meaning in said.items()]
     below: list[Row] = []
     if meanings and width_of([*left, *notes, *meanings]) > width:

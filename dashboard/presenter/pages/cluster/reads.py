@@ -32,6 +32,7 @@ def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span
 
 
 def _latency(ms: float | None, place: str, detail: int) -> list[Span]:
+    """Return a latency for the title, from " in 2 ms" (`detail` 0) to " at the client: median 2 ms" (2)."""
     if ms is None:
         return []
     words = (" in ", " median ", f" at the {place}: median ")[detail]
@@ -53,6 +54,6 @@ def with_reads(
     for cell, sample in enumerate(samples):
         if sample.figures.reads_per_s:
             total = operations_per_s(sample)
-            is_written = 2 * (sample.figures.writes_per_s or 0) >= floor + min(total, ceiling)
-            stacked[cell] = column(total, top, height, line), "bar" if is_written else "calm"
+            is_mostly_writes = 2 * (sample.figures.writes_per_s or 0) >= floor + min(total, ceiling)
+            stacked[cell] = column(total, top, height, line), "bar" if is_mostly_writes else "calm"
     return stacked

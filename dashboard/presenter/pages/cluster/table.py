@@ -5,7 +5,6 @@ trouble stand out in inverse colours, and red is only for faults.
 """
 
 from collections.abc import Mapping, Sequence
-from itertools import compress
 from typing import Final, NamedTuple
 
 from cluster.emulator.status import columns
@@ -83,34 +82,37 @@ def width_min(frame: ClusterFrame) -> int:
 
 
 def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
-    """Return the columns of which these nodes have the figures."""
+    """Return the columns for which this cluster has data, each with its width."""
     is_plain = not has_traffic(frame)
     shown = dict(_OF_CLIENTS) if frame.clients else {}
     if is_plain and frame.kind.reports_replies and not has_roles(frame):
         shown[columns.REPLIES] = sum(_PROGRESS.values())
-    elif (is_plain and not frame.has_watched_disks) or columns.commit_index(
-        frame, group
-    ) is not None:
-        shown |= _PROGRESS
+    else:
+        is_ordinary_log = is_plain and not frame.has_watched_disks
+        if is_ordinary_log or columns.commit_index(frame, group) is not None:
+            shown |= _PROGRESS
     shown |= _OF_PACKETS if has_packets(frame) else {}
     if frame.has_watched_disks:
         shown |= _OF_DISKS
     elif is_plain or reports_wal(frame):
         shown |= _OF_LOGS
     if frame.emulation is not None:
-        limits = any(frame.hardware.disks.values()), any(frame.hardware.cards.values())
-        shown |= dict(compress(_OF_DEVICES.items(), limits))
+        if any(frame.hardware.disks.values()):
+            shown[columns.DISK_USE] = _OF_DEVICES[columns.DISK_USE]
+        if any(frame.hardware.cards.values()):
+            shown[columns.CARD_USE] = _OF_DEVICES[columns.CARD_USE]
     return shown
 
 
 def _plan(frame: ClusterFrame, group: int, width: int) -> _Plan:
+    """Choose the columns that fit into `width`. Each node's chart of the past gets the remaining cells."""
     shown = _figures(frame, group)
     timer = _timer_cells(frame)
     room = width - 1 - NAME_CELLS - ROLE_CELLS - _part_cells(frame) - timer
     for column in _SPARE:
         if sum(shown.values()) > room:
             shown.pop(column, None)
-    roomy = {column: _ROOMY.get(column, wide) for column, wide in shown.items()}
+    roomy = {column: _ROOMY.get(column, column_width) for column, column_width in shown.items()}
     shown = roomy if sum(roomy.values()) <= room else shown
     past = min(PAST_CELLS_MAX, room - sum(shown.values()) - 2)
     return _Plan(shown, timer, past if past >= PAST_CELLS_MIN else 0)
@@ -126,19 +128,19 @@ def _part_cells(frame: ClusterFrame) -> int:
     return len(_place(frame, "", "")) if frame.parts or frame.emulation else 0
 
 
-def _place(frame: ClusterFrame, part: str, region: str) -> str:
-    """Return a part and a region in their columns, as far as the cluster has these."""
-    parts = max((max(len(x.name), 4) + 1 for x in frame.parts if x.name), default=0)
+def _place(frame: ClusterFrame, part_name: str, region: str) -> str:
+    """Pad or cut a node's part and region to their columns. A column that the cluster lacks has no width."""
+    part_width = max((max(len(part.name), 4) + 1 for part in frame.parts if part.name), default=0)
     names = map(cells.short_region, frame.hardware.regions)
-    regions = max((max(len(x), 6) + 1 for x in names), default=0)
-    return part.ljust(parts)[:parts] + region.ljust(regions)[:regions]
+    region_width = max((max(len(name), 6) + 1 for name in names), default=0)
+    return part_name.ljust(part_width)[:part_width] + region.ljust(region_width)[:region_width]
 
 
 def _timer_cells(frame: ClusterFrame) -> int:
-    """A slow cluster shows its election timers before it shows the past."""
+    """Return the width of the column of election timers; 0 unless they run slowly enough to watch."""
     if frame.emulation and not (frame.knobs and frame.knobs.slow):
         return 0  # distances make timers long, and the devices need the room
-    return (TIMER_WIDTH + 2) * (cells.is_slow(frame) and frame.kind.exposes_timers)
+    return TIMER_WIDTH + 2 if cells.is_slow(frame) and frame.kind.exposes_timers else 0
 
 
 def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[Row, ...]:
@@ -147,21 +149,25 @@ def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[R
     frame = nodes[0].frame
     view = nodes[0].view
     plan = _plan(frame, view.group, width)
-    past = plan.past
-    step_ms = min(STEP_MS, WINDOW_MS // max(1, past))
-    lanes = ThroughputLanes(picture, view.group, past, step_ms)
-    part = _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""
-    titles = f" {columns.NODE.title} {part}{columns.ROLE.title:<{ROLE_CELLS}}"
-    for column, wide in plan.shown.items():
-        is_short = len(column.title) >= wide and column in SHORT_TITLES
-        titles += (SHORT_TITLES[column] if is_short else column.title).rjust(wide)
+    chart_width = plan.past
+    step_ms = min(STEP_MS, WINDOW_MS // max(1, chart_width))
+    lanes = ThroughputLanes(picture, view.group, chart_width, step_ms)
+    place_titles = (
+        _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""
+    )
+    titles = f" {columns.NODE.title} {place_titles}{columns.ROLE.title:<{ROLE_CELLS}}"
+    for column, column_width in plan.shown.items():
+        is_short = len(column.title) >= column_width and column in SHORT_TITLES
+        titles += (SHORT_TITLES[column] if is_short else column.title).rjust(column_width)
     titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" if plan.timer else ""
-    span = f"last {round(past * step_ms / 1000)} s"
+    span = f"last {round(chart_width * step_ms / 1000)} s"
     texts = f"{lanes.measure.title}, {lanes.scale}, {span}", f"{lanes.scale}, {span}", span, ""
-    rows: list[Row] = [((f"{titles}  {next(x for x in texts if len(x) <= past)}".rstrip(), "dim"),)]
+    rows: list[Row] = [
+        ((f"{titles}  {next(text for text in texts if len(text) <= chart_width)}".rstrip(), "dim"),)
+    ]
     for seen in nodes:
         node = seen.part.node
-        lane = lanes.rows(node, height) if past >= MARKED_CELLS_MIN else [lanes.bars(node)]
+        lane = lanes.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [lanes.bars(node)]
         upper = [[] if seen.part.returning else line for line in lane[:-1]]
         rows += [((" " * (len(titles) + 2), "text"), *line) for line in upper]
         rows.append((*_identity(seen), *_figures_and_past(seen, plan, lane[-1])))
@@ -169,23 +175,38 @@ def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[R
 
 
 def _figures_and_past(seen: Seen, plan: _Plan, lane: list[Span]) -> list[Span]:
-    """A returning node shows its phase in the place of its past, and if that is narrow, also of its rates."""
-    spans = [_cell(seen, x, wide) for x, wide in plan.shown.items() if x in _LASTING]
-    rates = {column: wide for column, wide in plan.shown.items() if column not in _LASTING}
-    wide = sum(rates.values())
-    way = seen.part.returning
-    if columns.votes_note(seen.reading) or (seen.lag_text and seen.frame.emulation):
-        way = None
-    way = way and with_awaited(seen.frame, way)
-    past = [("  ", "text"), *lane] if plan.past else []
-    if way and plan.past >= RETURN_CELLS:
-        past = _way_back(way, plan.past + 2)
-        way = None
-    if way and not plan.timer:
-        return [*spans, *_way_back(way, wide + plan.past + 2 * bool(plan.past))]
-    own = _way_back(way, wide) if way else _rates(seen, rates)
+    """Return the rest of a node's row after its role: metrics, election timer, and chart of the past.
+
+    A node that is catching up shows its progress in place of the chart, or also of the rates if the
+    chart is narrow.
+    """
+    spans = [
+        _cell(seen, column, width) for column, width in plan.shown.items() if column in _LASTING
+    ]
+    rate_columns = {column: width for column, width in plan.shown.items() if column not in _LASTING}
+    rates_width = sum(rate_columns.values())
+    chart_width = plan.past + 2 if plan.past else 0
+    chart = [("  ", "text"), *lane] if plan.past else []
+    catch_up = _shown_catch_up(seen)
+    if catch_up is None:
+        rates = _rates(seen, rate_columns)
+    elif plan.past >= RETURN_CELLS:
+        rates = _rates(seen, rate_columns)
+        chart = _catch_up_spans(catch_up, chart_width)
+    elif plan.timer:
+        rates = _catch_up_spans(catch_up, rates_width)
+    else:
+        return [*spans, *_catch_up_spans(catch_up, rates_width + chart_width)]
     timer = [("  ", "text"), *fit([cells.timer(seen)], TIMER_WIDTH)] if plan.timer else []
-    return [*spans, *fit(own, wide), *timer, *past]
+    return [*spans, *fit(rates, rates_width), *timer, *chart]
+
+
+def _shown_catch_up(seen: Seen) -> CatchUp | None:
+    """Return a node's catch-up, unless its row shows votes or a lag on emulated hardware instead."""
+    catch_up = seen.part.returning
+    if not catch_up or columns.votes_note(seen.reading) or (seen.lag_text and seen.frame.emulation):
+        return None
+    return with_awaited(seen.frame, catch_up)
 
 
 def _identity(seen: Seen) -> Row:
@@ -204,31 +225,37 @@ def _identity(seen: Seen) -> Row:
         seen.view.group
     ):
         style = "alarm"
-    has_fault = any(x.nodes == (seen.part.node,) for x in seen.frame.faults)
+    has_fault = any(fault.nodes == (seen.part.node,) for fault in seen.frame.faults)
     if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
         words = f"{words} !"
         style = "warn" if style == "follower" else style
     is_chosen = seen.part.node == seen.view.selected
-    wide = _part_cells(seen.frame)
-    place = _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if wide else ""
+    place_width = _part_cells(seen.frame)
+    place = (
+        _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if place_width else ""
+    )
     text = f" {cells.name(seen)[0]:<{NAME_CELLS - 1}}{place}{words}"
-    row = fit([(text, style)], NAME_CELLS + wide + ROLE_CELLS, style)
+    row = fit([(text, style)], NAME_CELLS + place_width + ROLE_CELLS, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),
         *highlighted(row, when=is_chosen and style == "follower"),
     )
 
 
-def _way_back(way: CatchUp, room: int) -> list[Span]:
-    text = f"  {progress_text(way, room - 2)}"
-    bar = min(RETURN_CELLS, room - RETURN_CELLS - 3)
-    if way.share is None or bar < BAR_CELLS_MIN:
+def _catch_up_spans(catch_up: CatchUp, room: int) -> list[Span]:
+    """Return the progress of a catch-up in words, followed by a bar if there is room."""
+    text = f"  {progress_text(catch_up, room - 2)}"
+    bar_width = min(RETURN_CELLS, room - RETURN_CELLS - 3)
+    if catch_up.share is None or bar_width < BAR_CELLS_MIN:
         return [(text, "starting")]
-    return [(text.ljust(RETURN_CELLS + 2), "starting"), *meter(way.share, bar, "starting")]
+    return [
+        (text.ljust(RETURN_CELLS + 2), "starting"),
+        *meter(catch_up.share, bar_width, "starting"),
+    ]
 
 
 def _rates(seen: Seen, shown: Mapping[Column, int]) -> list[Span]:
-    """A node that is down writes nothing, and a candidate gets no entries. They say what they wait for."""
+    """Return a node's rate columns. A node that is down or a candidate shows its state in their place."""
     process = seen.part.process
     room = sum(shown.values())
     if process.state in PROCESSES and process.planned:
@@ -238,20 +265,21 @@ def _rates(seen: Seen, shown: Mapping[Column, int]) -> list[Span]:
         age = duration(max(0, seen.frame.unix_ms - process.since_unix_ms))
         words = f"  {state} for {age}"
         why = f"  {ending(process)}"
-        return [(words, "down"), (why * (len(words + why) <= room), "dim")]
+        return [(words, "down"), (why if len(words + why) <= room else "", "dim")]
     if votes := columns.votes_note(seen.reading, room - 2):
         return [(f"  {votes}", "candidate")]
     spans: list[Span] = []
-    for column, wide in shown.items():
+    for column, width in shown.items():
         is_device = column in _OF_DEVICES
         spans += (
-            device_spans(column.of(seen.reading), wide)
+            device_spans(column.of(seen.reading), width)
             if is_device
-            else [_cell(seen, column, wide)]
+            else [_cell(seen, column, width)]
         )
     return spans
 
 
 def _cell(seen: Seen, column: Column, width: int) -> Span:
+    """Return a node's value in a column, aligned to the right."""
     text, style = cells.CELLS[column](seen)
     return text.rjust(width), style

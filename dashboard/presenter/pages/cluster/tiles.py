@@ -59,23 +59,16 @@ def tile_rows(
     """Return the tiles. Three rows show the values, four their details, and more rows their past."""
     frame = picture.frame
     assert frame is not None
-    leader = frame.leader(view.group)
-    quarter = size.width // 4
-    widths = [size.width - 3 * quarter, quarter, quarter, quarter]
-    if quarter in (20, 21):  # the longest texts fit only with these two cells
-        widths[1:3] = quarter - 2, quarter + 2
-        if not frame.kind.lacks("clients"):
-            widths[0::3] = widths[0] - 2, quarter + 2
+    featured_node = seen.get(frame.leader(view.group) or view.selected) or next(iter(seen.values()))
+    widths = _tile_widths(frame, size.width)
     tiles: tuple[_Tile, ...] = (
-        _leader(picture, frame, view.group),
-        _commit(picture, frame, view.group),
-        _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
-        _written(frame),
+        _leader_tile(picture, frame, view.group),
+        _commit_tile(picture, frame, view.group),
+        _batching_tile(featured_node),
+        _written_tile(frame),
     )
     if frame.has_watched_disks:
-        tiles = _with_watched_disks(
-            tiles, seen.get(leader or view.selected) or next(iter(seen.values()))
-        )
+        tiles = _with_watched_disks(tiles, featured_node)
     if has_traffic(frame):
         tiles = _with_traffic(tiles, frame, view.group)[: max(4, size.width // TILE_CELLS)]
         share, rest = divmod(size.width, len(tiles))
@@ -88,10 +81,23 @@ def tile_rows(
             *(_Tile(tile.titles, (UNKNOWN, "dim"), "") for tile in tiles[1:]),
         )
     sizes = (Size(width, size.height) for width in widths)
-    return side_by_side(*(_drawn(picture, *pair) for pair in zip(tiles, sizes, strict=True)))
+    return side_by_side(*(_draw_tile(picture, *pair) for pair in zip(tiles, sizes, strict=True)))
+
+
+def _tile_widths(frame: ClusterFrame, width: int) -> list[int]:
+    """Divide the width among the four tiles."""
+    quarter = width // 4
+    leader = width - 3 * quarter
+    if quarter not in (20, 21):
+        return [leader, quarter, quarter, quarter]
+    # At about 80 columns, the longest titles fit only if their neighbours give up two cells.
+    if frame.kind.lacks("clients"):
+        return [leader, quarter - 2, quarter + 2, quarter]
+    return [leader - 2, quarter - 2, quarter + 2, quarter + 2]
 
 
 def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ...]:
+    """Show the metrics of the watched files in place of those that a program does not report."""
     frame = seen.frame
     (leader, commit, batching, _) = tiles
     disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
@@ -121,14 +127,15 @@ def _with_traffic(tiles: tuple[_Tile, ...], frame: ClusterFrame, group: int) -> 
     has_log = frame.has_watched_disks or reports_wal(frame)
     return (
         *([leader] if has_roles(frame.serving()) else []),
-        *(_of_clients(frame.clients) if frame.clients else []),
-        *([_of_packets(frame)] if has_packets(frame) else []),
+        *(_client_tiles(frame.clients) if frame.clients else []),
+        *([_packet_tile(frame)] if has_packets(frame) else []),
         *([commit] if commit_index(frame, group) is not None else []),
         *([written, batching] if has_log else []),
     )
 
 
-def _of_clients(clients: ClientFigures) -> list[_Tile]:
+def _client_tiles(clients: ClientFigures) -> list[_Tile]:
+    """Return three tiles about a test's clients: operations, errors and latency."""
     now = clients.all
     latency = _Tile(
         ("Latency, median", "Latency"),
@@ -155,12 +162,13 @@ def _of_clients(clients: ClientFigures) -> list[_Tile]:
     ]
 
 
-def _of_packets(frame: ClusterFrame) -> _Tile:
+def _packet_tile(frame: ClusterFrame) -> _Tile:
+    """Return the tile of the packets that all nodes send per second."""
     titles = "Packets sent", "Packets"
     if not (rates := [part.packets for part in frame.nodes if part.fresh and part.packets]):
         return _Tile(titles, (UNKNOWN, "dim"), "")
-    sent = sum(x.sent_per_s for x in rates)
-    dropped = sum(x.dropped_per_s for x in rates)
+    sent = sum(rate.sent_per_s for rate in rates)
+    dropped = sum(rate.dropped_per_s for rate in rates)
 
     def past(sample: Sample) -> float | None:
         known = [rate for rate in sample.packets if rate >= 0]
@@ -170,26 +178,38 @@ def _of_packets(frame: ClusterFrame) -> _Tile:
     return _Tile(titles, value, f"{scaled(dropped, 5)}/s dropped", past)
 
 
-def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
+def _draw_tile(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
+    """Draw a tile in a box: its value, its detail, and a small chart if there are rows left."""
     (text, style) = tile.value
     inner = size.width - 2
-    lines = max(0, size.height - 4)
-    title = next((t for t in tile.titles if len(t) + FRAME_CELLS <= size.width), tile.titles[-1])
+    chart_height = max(0, size.height - 4)
+    title = next(
+        (choice for choice in tile.titles if len(choice) + FRAME_CELLS <= size.width),
+        tile.titles[-1],
+    )
     rows: list[Row] = [((f" {text}", style),), ((f" {tile.detail}", "dim"),)]
     if style == "alarm":
-        margin = [""] * (lines // 2)
+        margin = [""] * (chart_height // 2)
         texts = (*margin, text, tile.detail, *margin)
         rows = [fit([(words.center(inner), style)], inner) for words in texts]
-    elif tile.past is not None and lines:
+    elif tile.past is not None and chart_height:
         samples = picture.history.series(picture.now_ms, STEP_MS, inner - 2)
         values = [tile.past(sample) if sample.members else None for sample in samples]
         top = nice_ceiling(max(filter(None, values), default=0))
-        for line in range(lines, 0, -1):
-            rows.append(((" " + "".join(column(v, top, lines, line) for v in values), "calm"),))
+        for line in range(chart_height, 0, -1):
+            rows.append(
+                (
+                    (
+                        " " + "".join(column(value, top, chart_height, line) for value in values),
+                        "calm",
+                    ),
+                )
+            )
     return box([(title, "title")], rows, size.width, size.height)
 
 
-def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+def _leader_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+    """Return the leader's tile, such as "▲ n2 term 3", or an alarm if the group cannot commit."""
     titles: tuple[str, ...] = (
         (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
     )
@@ -223,25 +243,26 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     )
 
 
-def _without_quorum(own: ClusterFrame, titles: tuple[str, ...]) -> _Tile:
+def _without_quorum(frame: ClusterFrame, titles: tuple[str, ...]) -> _Tile:
     """Show the leaders of a part that is sharded, or that may have them elected elsewhere."""
-    has_terms = any(own.node(node).knows("term") for node in own.claimants())
-    too_many = () if has_terms else rivals(own)
-    text = f"{ROLES['leader'].sign} {own.names.join(too_many or own.leaders(), ' ')}"
+    has_terms = any(frame.node(node).knows("term") for node in frame.claimants())
+    too_many = () if has_terms else rivals(frame)
+    text = f"{ROLES['leader'].sign} {frame.names.join(too_many or frame.leaders(), ' ')}"
     if too_many:
         return _Tile(titles, (text, "alarm"), f"{len(too_many)} LEADERS")
-    if missing := missing_leaders(own):
+    if missing := missing_leaders(frame):
         return _Tile(titles, (text, "alarm"), f"{missing} MISSING")
-    return _Tile(titles, (text, "leader"), f"{len(own.healthy())} of {len(own.nodes)} healthy")
+    return _Tile(titles, (text, "leader"), f"{len(frame.healthy())} of {len(frame.nodes)} healthy")
 
 
 def _gets_entries(frame: ClusterFrame, group: int, leader: int, node: int) -> bool:
-    """A follower that only answers heartbeats does not help the leader to commit."""
+    """Tell whether a node receives the leader's entries. One that only answers heartbeats does not help to commit."""
     is_cut = any(fault.cuts_appends(leader, node) for fault in frame.faults)
     return node == leader or not (is_cut or group in frame.node(node).stuck)
 
 
-def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+def _commit_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+    """Return the tile of the commit index and its growth per second."""
     rate = picture.history.commit_rate(group, picture.now_ms)
     return _Tile(
         ("Commit index", "Commit"),
@@ -251,8 +272,8 @@ def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     )
 
 
-def _batching(seen: Seen) -> _Tile:
-    """Show the leader's value, or without a leader that of the selected node."""
+def _batching_tile(seen: Seen) -> _Tile:
+    """Return the tile of one node's entries per fsync."""
     name = cells.name(seen)[0]
     node = seen.part.node
     group = seen.view.group
@@ -266,8 +287,8 @@ def _batching(seen: Seen) -> _Tile:
     )
 
 
-def _written(frame: ClusterFrame) -> _Tile:
-    """Show the sum of the table's column."""
+def _written_tile(frame: ClusterFrame) -> _Tile:
+    """Return the tile of the MB/s that all nodes together write to their logs."""
     titles = ("Written to logs", "Logs")
     wal = figures_of(frame).wal_bytes_per_s
     reporting = [part for part in frame.nodes if part.snapshot]

@@ -1,5 +1,6 @@
 """Writes per second over the last minute, with their latency and marks for what has happened."""
 
+from math import ceil
 from typing import Final
 
 from cluster.emulator.status.figures import Figures, figures_of, short_number
@@ -35,17 +36,18 @@ def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]
     top = close_ceiling(max(map(operations_per_s, samples), default=0))
-    bars = height - (height > 3)  # with room, the marks have a row of their own
+    bars = height - 1 if height > 3 else height  # with room, the marks have a row of their own
     lines = []
     for line in range(height, 0, -1):
-        signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in values]
+        signs = [(column(value, top, bars, line), "bar" if value else "dim") for value in values]
         lines.append(with_reads(signs, samples, top, bars, line))
     note_gaps(lines[-1], samples, picture)
-    draw_marks(lines, marks := marked_events(picture, group, cells, step_ms), picture)
+    marks = marked_events(picture, group, cells, step_ms)
+    draw_marks(lines, marks, picture)
     scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
     rows = [
-        ((f"{scale.get(height - at, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
-        for at, signs in enumerate(lines)
+        ((f"{scale.get(height - row, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
+        for row, signs in enumerate(lines)
     ]
     note = legend(marks, size.width - width_of(title) - _EDGE_CELLS)
     *upper, edge = box(title, rows, *size, note)
@@ -53,6 +55,7 @@ def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]
 
 
 def _title(now: Figures) -> list[Span]:
+    """Return the chart's title: "Writes/s 1,200  at the client: median 2 ms, p99 9 ms"."""
     title = [("Writes/s ", "title"), (scaled(now.writes_per_s, 7), "strong")]
     if now.p50_ms is not None:
         title += [
@@ -67,4 +70,4 @@ def _title(now: Figures) -> list[Span]:
 def close_ceiling(highest: float) -> float:
     """Return a round maximum that the bars almost reach, because there may be only two rows."""
     step = nice_ceiling(highest / 5)
-    return max(1, -(-highest // step)) * step
+    return max(1, ceil(highest / step)) * step

@@ -9,20 +9,23 @@ from dashboard.presenter.view import Scrolled, Size
 
 def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
     """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
-    found = kafka.partitions(frame)
+    partitions = kafka.partitions(frame)
     room = max(1, size.height - 3)
-    first = max(0, min(scroll or 0, len(found) - room))
+    first = max(0, min(scroll or 0, len(partitions) - room))
     lines: list[list[Span | str]] = []
-    for row in found[first : first + room]:
-        _, state, *rest, in_sync = kafka.cells(frame, row)
-        name = f"{clip(row.topic, size.width // 4)}/{row.number}"
+    for partition in partitions[first : first + room]:
+        _, state, *rest, in_sync = kafka.cells(frame, partition)
+        name = f"{clip(partition.topic, size.width // 4)}/{partition.number}"
         style = {kafka.IN_SYNC: "good", "offline": "bad"}.get(state, "warn")
-        weight = "dim" if row.is_internal else "strong"
+        weight = "dim" if partition.is_internal else "strong"
         lines.append([(name, weight), (state, style), *rest, (in_sync, style)])
-    columns = [Column(x, "left", optional=x in ("epoch", "replicas")) for x in kafka.COLUMNS]
+    columns = [
+        Column(heading, "left", optional=heading in ("epoch", "replicas"))
+        for heading in kafka.COLUMNS
+    ]
     title: list[Span] = [("Kafka", "title"), (f"  {kafka.summary(frame)}", "dim")]
-    more = f"{len(found) - room} more" if scroll is None else "pgup pgdn"
-    note = more if len(found) > room else ""
+    more = f"{len(partitions) - room} more" if scroll is None else "pgup pgdn"
+    note = more if len(partitions) > room else ""
     return Scrolled(
-        box(title, table(columns, lines, size.width - 2), *size, note), len(found) - room
+        box(title, table(columns, lines, size.width - 2), *size, note), len(partitions) - room
     )

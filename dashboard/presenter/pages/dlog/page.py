@@ -29,6 +29,8 @@ _COLUMNS: Final = (
     Column("sealed epochs", "left", optional=True, width_max=24),
 )  # fmt: skip
 _NARROW: Final = 100
+_BOX_AND_TITLES: Final = 3
+"""The rows of a table's box that hold no data."""
 
 
 def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
@@ -36,36 +38,47 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is not None and kafka.is_real(frame):
         return partitions_box(frame, size, view.scroll)
-    total = max((each.total for each in dlog.reports(frame).values()), default=0) if frame else 0
+    total = (
+        max((report.total for report in dlog.reports(frame).values()), default=0) if frame else 0
+    )
     if frame is None or not total:
-        return box([_TITLE], _nothing(frame, view, size.width - 2) if frame else [], *size)
+        return box([_TITLE], _no_logs_advice(frame, view, size.width - 2) if frame else [], *size)
     troubles = [((f" {line}", "bad"),) for line in dlog.troubles(frame)]
-    troubles += [((f" Kafka brokers that are {x}", "warn"),) for x in missing_brokers(frame)]
-    found = dlog.partitions(frame)
+    troubles += [
+        ((f" Kafka brokers that are {brokers}", "warn"),) for brokers in missing_brokers(frame)
+    ]
+    partitions = dlog.partitions(frame)
     lags = dlog.lags(frame)
-    unused = size.height - len(found) - len(troubles) - 3 - (len(lags) + 3 if lags else 0)
-    lower = max(2, unused, min(len(frame.nodes) + 3, size.height * 2 // 5))
-    rest = size.height - lower
-    middle = min(len(lags) + 3, max(rest // 2, rest - len(found) - len(troubles) - 3))
-    middle = middle if middle > 3 else 0
-    room = max(1, rest - middle - 3 - len(troubles))
-    first = max(0, min(view.scroll, len(found) - room))
+    partitions_height = len(partitions) + len(troubles) + _BOX_AND_TITLES
+    groups_wanted = len(lags) + _BOX_AND_TITLES
+    unused = size.height - partitions_height - (groups_wanted if lags else 0)
+    storage_height = max(2, unused, min(len(frame.nodes) + 3, size.height * 2 // 5))
+    rest = size.height - storage_height
+    groups_height = min(groups_wanted, max(rest // 2, rest - partitions_height))
+    if groups_height <= _BOX_AND_TITLES:
+        groups_height = 0
+    room = max(1, rest - groups_height - _BOX_AND_TITLES - len(troubles))
+    first = max(0, min(view.scroll, len(partitions) - room))
     up = frozenset(frame.reachable())
     name_width = 14 if size.width < _NARROW else size.width // 6
-    lines = [_partition(frame, one, up, name_width) for one in found[first : first + room]]
+    lines = [
+        _partition_cells(frame, partition, up, name_width)
+        for partition in partitions[first : first + room]
+    ]
     rows = table(_COLUMNS, lines, size.width - 2)
-    active = sum(_state_and_leader(frame, row)[0] == "active" for row in found)
+    active = sum(_state_and_leader(frame, row)[0] == "active" for row in partitions)
     title: list[Span] = [_TITLE, (f"  {active} of {counted(total, 'partition')} active", "dim")]
-    if waiting := sum(row.unstable > 0 for row in found):
+    if waiting := sum(row.unstable > 0 for row in partitions):
         title.append((f", {waiting} with an open transaction", "dim"))
-    scrolls = "pgup pgdn" if len(found) > room else ""
-    upper = box(title, [*rows, *troubles], size.width, rest - middle, scrolls)
-    groups = _groups(frame, lags, Size(size.width, middle)) if middle else ()
-    storage = _storage(frame, view, Size(size.width, lower))
-    return Scrolled((*upper, *groups, *storage), len(found) - room)
+    scrolls = "pgup pgdn" if len(partitions) > room else ""
+    upper = box(title, [*rows, *troubles], size.width, rest - groups_height, scrolls)
+    groups = _groups(frame, lags, Size(size.width, groups_height)) if groups_height else ()
+    storage = _storage(frame, view, Size(size.width, storage_height))
+    return Scrolled((*upper, *groups, *storage), len(partitions) - room)
 
 
-def _nothing(frame: ClusterFrame, view: View, width: int) -> list[Row]:
+def _no_logs_advice(frame: ClusterFrame, view: View, width: int) -> list[Row]:
+    """Explain why there is no log to show, and how to get one."""
     if frame.kind.lacks("clients"):
         return advice("Only raftdeck's own nodes have distributed logs:", width, "demo")
     if dlog.lacks_catalog(frame):
@@ -91,7 +104,8 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
     lines: list[list[Span | str]] = []
     for group, logs, lag in shown:
         members = UNKNOWN if group.members is None else str(group.members)
-        members += (" Kafka" if group.is_kafka else " native") if group.members else ""
+        if group.members:
+            members += " Kafka" if group.is_kafka else " native"
         unread = scaled(lag, 10), "warn" if lag and not group.members else "text"
         generation = str(group.generation or UNKNOWN)
         lines.append(
@@ -105,13 +119,18 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
         )
     rows = table(columns, lines, size.width - 2)
     has_more = any(report.has_more_groups for report in dlog.reports(frame).values())
-    words = f"  {len(shown)} of {len(lags)}{(' or more' if has_more else '')}; all: raftdeck dlog groups"
+    total = f"{len(lags)} or more" if has_more else len(lags)
+    words = f"  {len(shown)} of {total}; all: raftdeck dlog groups"
     is_cut = has_more or len(shown) < len(lags)
     return box([("Consumer groups", "title"), (words if is_cut else "", "dim")], rows, *size)
 
 
 def _state_and_leader(frame: ClusterFrame, row: PartitionSnapshot) -> tuple[str, int]:
-    """With sessions, return what Kafka's clients find. The log below fails over earlier."""
+    """Return a partition's state and leader (0: none).
+
+    With Kafka brokers, this is what Kafka's clients see. The log below the brokers fails over
+    earlier.
+    """
     if frame.brokers is None or row.phase == "ended":
         return row.phase, row.sequencer
     leader, _, in_sync = frame.brokers.roles(row.id, row.replicas)
@@ -120,16 +139,17 @@ def _state_and_leader(frame: ClusterFrame, row: PartitionSnapshot) -> tuple[str,
     return row.phase if set(in_sync).isdisjoint(frame.brokers.silent) else "waiting", leader
 
 
-def _partition(
+def _partition_cells(
     frame: ClusterFrame, row: PartitionSnapshot, up: frozenset[int], name_width: int
 ) -> list[Span | str]:
+    """Return a partition's row, in the order of `_COLUMNS`. `up` has the reachable nodes."""
     number = f"/{row.number}"
     name = clip(row.log, name_width - len(number)) + number
     state, leader = _state_and_leader(frame, row)
     is_served = frame.brokers is None or leader not in (0, *frame.brokers.silent)
     style = {"active": "text", "ended": "dim"}.get(state, "warn")
     epoch = row.epochs[-1][0] if row.epochs else UNKNOWN
-    write, seal, read = _possible(row.placement, up)
+    write, seal, read = _write_seal_read(row.placement, up)
     able = {
         "write": write and state == "active",
         "seal": seal,
@@ -147,12 +167,16 @@ def _partition(
         "{}/{}/{}".format(*row.quorums),
         (possible, "good" if all(able.values()) else "cut"),
         " ".join(map(frame.names, row.nodes)),
-        (", ".join(f"{one} from {start:,}" for one, start in reversed(sealed)), "dim"),
+        (
+            ", ".join(f"{sealed_epoch} from {start:,}" for sealed_epoch, start in reversed(sealed)),
+            "dim",
+        ),
     ]
 
 
 @lru_cache(256)
-def _possible(placement: Placement, up: frozenset[int]) -> tuple[bool, bool, bool]:
+def _write_seal_read(placement: Placement, up: frozenset[int]) -> tuple[bool, bool, bool]:
+    """Tell whether the nodes in `up` suffice to write to, to seal, and to read a partition."""
     if not placement.nodes:
         return False, False, False
     return placement.can_write(up), placement.can_seal(up), placement.can_read(up)
@@ -162,9 +186,11 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the nodes. The heat map shows how many records each pair of nodes has in common."""
     reports = dlog.reports(frame)
     copysets = dlog.copysets(frame)
-    last = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
-    for node in last.keys() - reports.keys():  # records of which only dead nodes have copies
-        for copyset, records in last[node].copysets:
+    last_reports = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
+    for node in (
+        last_reports.keys() - reports.keys()
+    ):  # records of which only dead nodes have copies
+        for copyset, records in last_reports[node].copysets:
             if reports.keys().isdisjoint(copyset):
                 copysets[copyset] = max(copysets[copyset], records)
     shared: Counter[tuple[int, ...]] = Counter()
@@ -176,18 +202,18 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     rows: list[Row] = [((head, "dim"),)]
     shown = [part.node for part in nodes_shown(frame, view, size.height - 3)]
     for node in shown:
-        stored = byte_size(last[node].stored_bytes) if node in last else ""
+        stored = byte_size(last_reports[node].stored_bytes) if node in last_reports else ""
         figures = f"{stored:>7}{'no answer':>19}"
-        if (own := reports.get(node)) is not None:
-            figures = f"{byte_size(own.stored_bytes):>7} {scaled(own.repaired, 8):>8} {scaled(own.behind, 9):>9}"
+        if (report := reports.get(node)) is not None:
+            figures = f"{byte_size(report.stored_bytes):>7} {scaled(report.repaired, 8):>8} {scaled(report.behind, 9):>9}"
         cells = (
             (
                 " " + 2 * _SHADES[ceil(3 * shared[node, other] / most)],
-                "good" if own and other in reports else "cut",
+                "good" if report and other in reports else "cut",
             )
             for other in nodes
         )
-        rows.append(((f" {frame.names(node):<4} {figures} ", "text" if own else "cut"), *cells))
+        rows.append(((f" {frame.names(node):<4} {figures} ", "text" if report else "cut"), *cells))
     if len(rows) + len(DLOG_LEGEND) + 3 <= size.height:
         rows += [
             (),

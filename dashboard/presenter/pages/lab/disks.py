@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.knobs.records import LOG
 from cluster.emulator.status import dlog
 from cluster.emulator.status.figures import log_bytes_per_s, megabytes
@@ -18,8 +19,8 @@ def shows_disks(frame: ClusterFrame, view: View) -> bool:
 
 def sequencers(frame: ClusterFrame) -> Counter[int]:
     """Count the open partitions of the load's log by their sequencer; 0 stands for none."""
-    own = (row for row in dlog.partitions(frame) if row.log == LOG)
-    return Counter(row.sequencer for row in own if row.phase != "ended")
+    partitions = (row for row in dlog.partitions(frame) if row.log == LOG)
+    return Counter(row.sequencer for row in partitions if row.phase != "ended")
 
 
 def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None) -> tuple[Row, ...]:
@@ -27,11 +28,13 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
     leads = sequencers(frame)
     rows = list[Row]()
     rates = {part.node: log_bytes_per_s(part) for part in frame.nodes}
-    rates |= {node: x for node, x in (measured.disks if measured else ()) if node in rates}
+    rates |= {node: rate for node, rate in (measured.disks if measured else ()) if node in rates}
     top = max(filter(None, rates.values()), default=1)
     shown = sorted(sorted(rates, key=lambda node: not leads[node])[: max(0, size.height - 2)])
     for node in shown:
-        role = "sequencer" + (f" ×{leads[node]}" if leads[node] > 1 else "") if leads[node] else ""
+        role = "sequencer" if leads[node] else ""
+        if leads[node] > 1:
+            role += f" ×{leads[node]}"
         # Rounding leaves no bar for a node that writes only the checkpoints of Raft.
         share = round((rates[node] or 0) / top, 2)
         rows.append(
@@ -42,6 +45,6 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
                 (f"{megabytes(rates[node]):>7}", "strong"),
             )
         )
-    note = f"{leads.total()} partition{('s' if leads.total() != 1 else '')}" if leads else ""
+    note = counted(leads.total(), "partition") if leads else ""
     more = f" {len(shown)} of {len(rates)}" if len(shown) < len(rates) else ""
     return box([("Disks", "title"), (f"{more} in MB/s", "dim")], rows, *size, note)

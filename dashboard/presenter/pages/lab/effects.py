@@ -65,29 +65,38 @@ class Figure(NamedTuple):
 
 
 def _megabytes(sample: Sample) -> float | None:
+    """Return the payload's MB per second; None if unknown."""
     rate = sample.figures.user_bytes_per_s
     return None if rate is None else rate / 1e6
 
 
 FIGURES: Final = (
-    Figure("writes per second", "writes/s", "", 1, lambda s: s.figures.writes_per_s),
-    Figure("latency, median", "latency", " ms", -1, lambda s: s.figures.p50_ms),
-    Figure("latency, p99", "p99", " ms", -1, lambda s: s.figures.p99_ms),
+    Figure("writes per second", "writes/s", "", 1, lambda sample: sample.figures.writes_per_s),
+    Figure("latency, median", "latency", " ms", -1, lambda sample: sample.figures.p50_ms),
+    Figure("latency, p99", "p99", " ms", -1, lambda sample: sample.figures.p99_ms),
     Figure(
         "entries per fsync",
         "per fsync",
         "",
         1,
-        lambda s: None if s.figures.of_records else s.batching,
+        lambda sample: None if sample.figures.of_records else sample.batching,
     ),
     Figure("payload MB/s", "MB/s", "", 1, _megabytes),
-    Figure("write amplification", "amplification", "", -1, lambda s: amplification([s.figures])),
+    Figure(
+        "write amplification",
+        "amplification",
+        "",
+        -1,
+        lambda sample: amplification([sample.figures]),
+    ),
 )
-SPACE: Final = Figure("engines' space", "space", " MB", -1, lambda s: s.figures.engine_mb)
+SPACE: Final = Figure("engines' space", "space", " MB", -1, lambda sample: sample.figures.engine_mb)
 READ_FIGURES: Final = (
-    Figure("reads per second", "reads/s", "", 1, lambda s: s.figures.reads_per_s),
-    Figure("latency of reads", "read latency", " ms", -1, lambda s: s.figures.read_p50_ms),
-    Figure("stale answers/s", "stale/s", "", -1, lambda s: s.figures.stale_per_s),
+    Figure("reads per second", "reads/s", "", 1, lambda sample: sample.figures.reads_per_s),
+    Figure(
+        "latency of reads", "read latency", " ms", -1, lambda sample: sample.figures.read_p50_ms
+    ),
+    Figure("stale answers/s", "stale/s", "", -1, lambda sample: sample.figures.stale_per_s),
 )
 TIMER_FIGURES: Final = (
     Figure("time without a leader", "no leader", " ms", -1, lambda _: None),
@@ -99,35 +108,39 @@ ALL_FIGURES: Final = (*FIGURES, SPACE, *READ_FIGURES, *TIMER_FIGURES)
 OF_READS: Final = tuple(map(ALL_FIGURES.index, READ_FIGURES))
 OF_TIMERS: Final = tuple(map(ALL_FIGURES.index, TIMER_FIGURES))
 _READ_KNOBS: Final = {KNOBS[name].label for name in READ_KNOBS}
-_OF_ENGINES: Final = (0, 5, 6)
-_OF_SYNCS: Final = (0, 1, 3)
-_OF_BYTES: Final = (0, 4, 5)
+_WRITES, _MEDIAN, _P99, _PER_FSYNC, _PAYLOAD, _AMPLIFICATION, _SPACE = range(len(FIGURES) + 1)
+"""Indexes into `ALL_FIGURES`."""
+_OF_ENGINES: Final = (_WRITES, _AMPLIFICATION, _SPACE)
+_OF_SYNCS: Final = (_WRITES, _MEDIAN, _PER_FSYNC)
+_OF_BYTES: Final = (_WRITES, _PAYLOAD, _AMPLIFICATION)
 _BYTE_KNOBS: Final = {
     KNOBS[name].label for name in ("value_bytes", "compression", "nodes", "engine", "kept_bytes")
 }
-_HARDWARE_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "hardware"}
-_TIMER_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "timers"}
+_HARDWARE_KNOBS: Final = {knob.label for knob in KNOBS.values() if knob.part == "hardware"}
+_TIMER_KNOBS: Final = {knob.label for knob in KNOBS.values() if knob.part == "timers"}
 _CHARTED: Final = {
-    "arrivals": 1,
-    "client_batching": 3,
-    "load_regions": 1,
-    "wait_ms": 1,
-    "value_bytes": 4,
-    "nodes": 4,
-    "disk": 4,
-    "nic": 4,
-    "regions": 1,
-    "round_trips": 1,
-    "client_region": 1,
-    "leader_region": 1,
-    "compression": 5,
-    "engine": 5,
-    "kept_bytes": 5,
+    "arrivals": _MEDIAN,
+    "client_batching": _PER_FSYNC,
+    "load_regions": _MEDIAN,
+    "wait_ms": _MEDIAN,
+    "value_bytes": _PAYLOAD,
+    "nodes": _PAYLOAD,
+    "disk": _PAYLOAD,
+    "nic": _PAYLOAD,
+    "regions": _MEDIAN,
+    "round_trips": _MEDIAN,
+    "client_region": _MEDIAN,
+    "leader_region": _MEDIAN,
+    "compression": _AMPLIFICATION,
+    "engine": _AMPLIFICATION,
+    "kept_bytes": _AMPLIFICATION,
     "read_percent": OF_READS[0],
     "read_mode": OF_READS[1],
 }
 """The place in `FIGURES` that shows a knob's effect best, if it is not the first."""
-_SLOW_KNOBS: Final = {x.label for x in KNOBS.values() if x.needs_restart or x.part == "members"}
+_SLOW_KNOBS: Final = {
+    knob.label for knob in KNOBS.values() if knob.needs_restart or knob.part == "members"
+}
 _SLOW_STEPS: Final = frozenset({"stopped", "started", "voter", "removed"})
 """Kinds of events that are part of a rolling restart or of a change of members."""
 _STEP_GAP_MS: Final = 15_000
@@ -149,6 +162,7 @@ class _Side(NamedTuple):
 
     @classmethod
     def of(cls, history: History, start_ms: int, end_ms: int, shown: Reading) -> _Side:
+        """Measure how much each metric varied in a period. `shown` has the values that the page displays."""
         samples = history.between(max(start_ms, end_ms - NOISE_MS), end_ms)
         # The leader measures another latency than the load does.
         samples = [x for x in samples if x.figures.at_client == samples[-1].figures.at_client]
@@ -169,8 +183,9 @@ class _Side(NamedTuple):
 
     @property
     def is_idle(self) -> bool:
-        rates = self.spreads[0], self.spreads[OF_READS[0]]
-        return all(x is None or x.median <= IDLE_WRITES_PER_S for x in rates)
+        """Whether there were too few writes and reads to compare."""
+        rates = self.spreads[_WRITES], self.spreads[OF_READS[0]]
+        return all(rate is None or rate.median <= IDLE_WRITES_PER_S for rate in rates)
 
 
 class Change(NamedTuple):
@@ -221,8 +236,9 @@ class Change(NamedTuple):
         if old.is_idle or new.is_idle or KNOBS["load"].label in self.turns:
             return Comparison((Difference("idle"),) * len(ALL_FIGURES), machine)
         is_doubtful = old.is_brief or new.is_brief or (machine and machine.is_disturbed)
+        threshold = SURE if is_doubtful else SAME
         pairs = zip(old.spreads, new.spreads, strict=True)
-        return Comparison(tuple(compare(*x, SURE if is_doubtful else SAME) for x in pairs), machine)
+        return Comparison(tuple(compare(*spreads, threshold) for spreads in pairs), machine)
 
     def after(self, history: History, now_ms: int) -> Reading | None:
         """Return the last figures that show only this change; None if there are none yet."""
@@ -235,54 +251,75 @@ class Change(NamedTuple):
 
 def changes_of(events: Sequence[Event]) -> list[Change]:
     """Return the changes among some events, oldest first."""
-    found: list[Change] = []
+    changes: list[Change] = []
     swept_ms = 0
     for event in events:
-        last = found[-1] if found and found[-1].end_ms is None else None
+        ongoing = changes[-1] if changes and changes[-1].end_ms is None else None
         at_ms = event.unix_ms
         if event.kind == TUNED and event.step == SWEEP_STEP:  # it has a curve of its own
-            found[-1:] = [last._replace(end_ms=at_ms)] if last else found[-1:]
+            if ongoing:
+                changes[-1] = ongoing._replace(end_ms=at_ms)
             swept_ms = at_ms
-        elif last and _is_step_of(last, event):
-            found[-1] = last._replace(last_ms=at_ms)
-        elif last and (event.kind in FAULTS or event.step == LOG_STEP):
-            found[-1] = last._replace(end_ms=at_ms)
+        elif ongoing and _is_step_of(ongoing, event):
+            changes[-1] = ongoing._replace(last_ms=at_ms)
+        elif ongoing and (event.kind in FAULTS or event.step == LOG_STEP):
+            changes[-1] = ongoing._replace(end_ms=at_ms)
         elif event.kind == TUNED:
-            turns = {label: (old, new) for label, old, new in _TURN.findall(event.text)}
-            if not _HARDWARE_KNOBS.isdisjoint(turns):  # the timers have only followed it
-                turns = {label: x for label, x in turns.items() if label not in _TIMER_KNOBS}
-            moved_ms = max(swept_ms, found[-1].last_ms if found else 0)
-            steady_ms = moved_ms + SETTLE_MS if moved_ms or found else 0
-            if last and at_ms < last.turned_ms + SETTLE_MS:
-                turns = {label: (last.turns.get(label, x)[0], x[1]) for label, x in turns.items()}
-                found[-1] = last._replace(last_ms=at_ms, turned_ms=at_ms, turns=last.turns | turns)
+            turns = _turns_of(event)
+            if ongoing and at_ms < ongoing.turned_ms + SETTLE_MS:
+                changes[-1] = _with_turns(ongoing, turns, at_ms)
                 continue
-            if last:
-                found[-1] = last._replace(end_ms=at_ms)
-            found.append(Change(len(found) + 1, at_ms, at_ms, turns, steady_ms, turned_ms=at_ms))
-    return found
+            moved_ms = max(swept_ms, changes[-1].last_ms if changes else 0)
+            steady_ms = moved_ms + SETTLE_MS if moved_ms or changes else 0
+            if ongoing:
+                changes[-1] = ongoing._replace(end_ms=at_ms)
+            changes.append(
+                Change(len(changes) + 1, at_ms, at_ms, turns, steady_ms, turned_ms=at_ms)
+            )
+    return changes
+
+
+def _turns_of(event: Event) -> dict[str, tuple[str, str]]:
+    """Parse the old and new value of each knob from an event, by the knob's label."""
+    turns = {label: (old, new) for label, old, new in _TURN.findall(event.text)}
+    if _HARDWARE_KNOBS.isdisjoint(turns):
+        return turns
+    # The timers were only adapted to the new hardware.
+    return {label: values for label, values in turns.items() if label not in _TIMER_KNOBS}
+
+
+def _with_turns(change: Change, turns: dict[str, tuple[str, str]], at_ms: int) -> Change:
+    """Merge later turns of knobs into a change. A knob that turns twice keeps its first old value."""
+    merged = dict(change.turns)
+    for label, (old, new) in turns.items():
+        first_old = merged[label][0] if label in merged else old
+        merged[label] = first_old, new
+    return change._replace(last_ms=at_ms, turned_ms=at_ms, turns=merged)
 
 
 def as_measured(changes: Sequence[Change], slide: Slide | None) -> list[Change]:
     """Give each change that a lesson has made the figures of its caption, so that both say the same."""
-    found = [x for x in slide.measured if x.after] if slide else []
-    return [
-        change._replace(
-            measured=next((x for x in found if x.from_ms <= change.first_ms <= x.until_ms), None)
-        )
-        for change in changes
-    ]
+    measurements = [measured for measured in slide.measured if measured.after] if slide else []
+
+    def measurement_of(change: Change) -> Measured | None:
+        for measured in measurements:
+            if measured.from_ms <= change.first_ms <= measured.until_ms:
+                return measured
+        return None
+
+    return [change._replace(measured=measurement_of(change)) for change in changes]
 
 
 def printed(events: Sequence[Event], slide: Slide | None) -> Measured | None:
     """Return what the caption has measured last, unless a knob or a fault has changed the cluster since."""
     if slide is None or not slide.measured:
         return None
-    later = (x.kind for x in events if x.unix_ms > slide.measured[-1].until_ms)
+    later = (event.kind for event in events if event.unix_ms > slide.measured[-1].until_ms)
     return None if any(kind == TUNED or kind in FAULTS for kind in later) else slide.measured[-1]
 
 
 def _is_step_of(change: Change, event: Event) -> bool:
+    """Tell whether an event belongs to the rolling restart or membership change that a knob has begun."""
     is_near = event.kind in _SLOW_STEPS and event.unix_ms < change.last_ms + _STEP_GAP_MS
     return is_near and not _SLOW_KNOBS.isdisjoint(change.turns)
 
@@ -297,12 +334,12 @@ def charted(chosen: int | None, changes: Sequence[Change]) -> int:
 def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, ...]:
     """Return the places in `ALL_FIGURES` that the table lists. While the engine matters, its space replaces the p99."""
     if frame and frame.knobs and frame.knobs.writes_records:
-        return 0, 1, 4, 2, 5  # records are no entries of Raft
+        return _WRITES, _MEDIAN, _PAYLOAD, _P99, _AMPLIFICATION  # records are not Raft entries
     if frame and (reading_load(frame) or reads_of(frame).reads_per_s):
-        return 0, 1, 3, *OF_READS
+        return _WRITES, _MEDIAN, _PER_FSYNC, *OF_READS
     has_files = frame and frame.knobs and frame.knobs.engine != "memory"
     if has_files or (changes and KNOBS["engine"].label in changes[-1].turns):
-        return 0, 1, 3, 4, 5, 6
+        return _WRITES, _MEDIAN, _PER_FSYNC, _PAYLOAD, _AMPLIFICATION, _SPACE
     return tuple(range(len(FIGURES)))
 
 
@@ -310,31 +347,38 @@ def suited(turned: list[str]) -> int:
     """Return the place in `FIGURES` that shows best what the knobs with these labels do."""
     if len(turned) > 1 and not _READ_KNOBS.isdisjoint(turned):
         return OF_READS[1]
-    return next((at for name, at in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
+    return next((index for name, index in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
 
 
 def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
     """Return the figures at a moment, from frames after `start_ms`."""
     longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
     # A busy screen skips frames, so the span ends at the last one that it has.
-    samples = [one for one in longer if one.unix_ms > longer[-1].unix_ms - SPAN_MS]
-    known = ([x for one in samples if (x := figure.of(one)) is not None] for figure in ALL_FIGURES)
-    medians = [median_low(values) if values else None for values in known]
-    is_busy = (medians[0] or 0) > IDLE_WRITES_PER_S
-    amplified = amplification(sample.figures for sample in longer) if is_busy else None
-    space = SPACE.of(samples[-1]) if samples else None
-    return *medians[: len(FIGURES) - 1], amplified, space, *medians[OF_READS[0] :]
+    samples = [sample for sample in longer if sample.unix_ms > longer[-1].unix_ms - SPAN_MS]
+    values: list[float | None] = []
+    for figure in ALL_FIGURES:
+        known = [value for value in map(figure.of, samples) if value is not None]
+        values.append(median_low(known) if known else None)
+    is_busy = (values[_WRITES] or 0) > IDLE_WRITES_PER_S
+    values[_AMPLIFICATION] = amplification(sample.figures for sample in longer) if is_busy else None
+    values[_SPACE] = SPACE.of(samples[-1]) if samples else None
+    return tuple(values)
 
 
 def number(value: float) -> str:
     """Format a figure with at least two digits that count."""
     if value >= 99.95 or not value:
         return scaled(value, 7)
-    return f"{value:.1f}" if value >= 0.995 else f"{value:.2g}" if value >= 0.001 else "<0.001"
+    if value >= 0.995:
+        return f"{value:.1f}"
+    return f"{value:.2g}" if value >= 0.001 else "<0.001"
 
 
 def verdict(figure: Figure, difference: Difference, machine: MachineLoad | None) -> Span:
-    """Give a difference's factor, or one word for why it has none. Other programs may have caused a factor with "?"."""
+    """Return a difference as a factor, such as "↑ 2.5×", or one word for why it has none.
+
+    A question mark follows the factor if other programs have disturbed the measurement.
+    """
     if difference.ratio is None:
         return "" if difference.outcome == "idle" else difference.outcome, "dim"
     times = max(difference.ratio, 1 / difference.ratio)
@@ -342,7 +386,8 @@ def verdict(figure: Figure, difference: Difference, machine: MachineLoad | None)
     text = f"{'↑' if difference.ratio > 1 else '↓'} {words}×"
     if machine and machine.is_disturbed:
         return f"{text}?", "dim"
-    return text, "leader" if (difference.ratio - 1) * figure.better > 0 else "warn"
+    is_better = (difference.ratio - 1) * figure.better > 0
+    return text, "leader" if is_better else "warn"
 
 
 def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Span:
@@ -364,13 +409,19 @@ def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
     if after is None:
         return [("  not measured" if change.end_ms else "  measuring …", "dim")]
     is_of_reads = not _READ_KNOBS.isdisjoint(change.turns)
-    if not (before[0] or after[0] or is_of_reads):
+    if not (before[_WRITES] or after[_WRITES] or is_of_reads):
         return [("  no writes measured", "dim")]
     spans: list[Span] = []
-    places = OF_READS if is_of_reads else _OF_BYTES if _BYTE_KNOBS & {*change.turns} else _OF_SYNCS
-    for at in _OF_ENGINES if KNOBS["engine"].label in change.turns else places:
-        figure = ALL_FIGURES[at]
-        old = figure.show(before[at]).removesuffix(figure.unit)
+    indexes: tuple[int, ...] = _OF_SYNCS
+    if KNOBS["engine"].label in change.turns:
+        indexes = _OF_ENGINES
+    elif is_of_reads:
+        indexes = OF_READS
+    elif not _BYTE_KNOBS.isdisjoint(change.turns):
+        indexes = _OF_BYTES
+    for index in indexes:
+        figure = ALL_FIGURES[index]
+        old = figure.show(before[index]).removesuffix(figure.unit)
         spans += [(f"  {figure.short} ", "dim"), (f"{old} → ", "text")]
-        spans.append((figure.show(after[at]), "strong"))
+        spans.append((figure.show(after[index]), "strong"))
     return spans

@@ -50,7 +50,11 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
 def hardware_controls(frame: ClusterFrame) -> list[str]:
     """Return the knobs of a cluster on emulated hardware. Without any, the palette offers them."""
     knobs = frame.knobs or Knobs()
-    return [x.name for x in KNOBS.values() if x.part == "hardware" and not x.lacks_effect(knobs)]
+    return [
+        knob.name
+        for knob in KNOBS.values()
+        if knob.part == "hardware" and not knob.lacks_effect(knobs)
+    ]
 
 
 def controls(frame: ClusterFrame | None) -> tuple[str, ...]:
@@ -65,8 +69,11 @@ def selected(frame: ClusterFrame | None, view: View) -> str:
 
 def _lines(frame: ClusterFrame | None) -> tuple[str, ...]:
     """Return the controls and the titles. A title has a space before it, because a knob may have its name."""
-    sections = _sections(frame).items()
-    return tuple(line for title, names in sections if names for line in (f" {title}", *names))[1:]
+    lines: list[str] = []
+    for title, names in _sections(frame).items():
+        if names:
+            lines += [f" {title}", *names]
+    return tuple(lines[1:])  # the first section has no title
 
 
 def height_of(frame: ClusterFrame | None) -> int:
@@ -108,15 +115,19 @@ def control_at(
 ) -> tuple[str, int | None] | None:
     """Return the control in a cell, and its part: -1 or 1 for an arrow, 0 for the value, None for the label."""
     lines = _visible(frame, view, size)
-    if not (x < size.width and 1 <= y <= len(lines)) or (name := lines[y - 1]) not in controls(
-        frame
-    ):
+    if x >= size.width or not 1 <= y <= len(lines):
+        return None
+    name = lines[y - 1]
+    if name not in controls(frame):  # the title of a section
         return None
     if name == POWER:
         return name, 0
     if x < _VALUE_X - _ARROW_CELLS:
         return name, None
-    return name, -1 if x < _VALUE_X else int(x >= size.width - 1 - _ARROW_CELLS)
+    if x < _VALUE_X:
+        return name, -1
+    is_on_right_arrow = x >= size.width - 1 - _ARROW_CELLS
+    return name, 1 if is_on_right_arrow else 0
 
 
 def takes_load(frame: ClusterFrame) -> bool:
@@ -143,6 +154,7 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
 
 
 def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, ...]:
+    """Return the lines of the panel that fit, scrolled so that the selected control is visible."""
     lines = _lines(frame)
     room = max(0, size.height - 2)
     if size.height < _TITLED_FROM or len(controls(frame)) <= room < len(lines):
@@ -156,6 +168,7 @@ def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, .
 
 
 def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
+    """Return the row of the button "cut the power", which is dim if it cannot be used."""
     if power_refusal(frame.kind):
         words = "not available".center(width - _VALUE_X + _ARROW_CELLS - 1)
         return [("cut the power".ljust(_LABEL_CELLS) + words, "dim")]
@@ -165,22 +178,28 @@ def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
 
 
 def _predates_timers(frame: ClusterFrame) -> bool:
-    """A recording of an earlier release does not say which timers were set."""
+    """Tell whether the frame is from an old recording that lacks the configured timers."""
     return any(x.snapshot and not x.snapshot.election_timeout_set_ns for x in frame.nodes)
 
 
 def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:
+    """Return a knob's row: "writers   ←  64  →". A requested value is shown until it takes effect."""
     label = knob.label.ljust(_LABEL_CELLS)
     room = width - _VALUE_X - _ARROW_CELLS - 1
     is_unknown = knob.part == "timers" and view.mode != "live" and _predates_timers(frame)
     if frame.knobs is None or knob.refusal(frame.kind) or is_unknown:
         words = "not available" if frame.knobs and knob.refusal(frame.kind) else UNKNOWN
         return [(label + words.center(room + 2 * _ARROW_CELLS), "dim")]
-    wanted = dict(view.lab.wanted) if view.mode == "live" else {}
-    value = wanted.get(knob.name, knob.of(frame.knobs))
-    style = "stale" if knob.name in wanted else "cut" if knob.warning(value) else "strong"
-    less, more = (
-        ("   " if view.readonly else sign, "frame" if knob.turned(value, step) == value else "key2")
-        for sign, step in ((" ← ", -1), (" → ", 1))
-    )
+    requested = dict(view.lab.wanted) if view.mode == "live" else {}
+    value = requested.get(knob.name, knob.of(frame.knobs))
+    style = "cut" if knob.warning(value) else "strong"
+    if knob.name in requested:
+        style = "stale"
+
+    def arrow(sign: str, step: int) -> Span:
+        is_at_limit = knob.turned(value, step) == value
+        return "   " if view.readonly else sign, "frame" if is_at_limit else "key2"
+
+    less = arrow(" ← ", -1)
+    more = arrow(" → ", 1)
     return [(label, "text"), less, (clip(knob.show(value), room).center(room), style), more]

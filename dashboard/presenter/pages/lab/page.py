@@ -73,30 +73,30 @@ _SCROLLED_MAX: Final = 6
 
 def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
     """Return the size of the knobs, which are in the upper left corner of the page."""
-    height = (
-        size.height
-        - 1
-        - (size.height >= _HELP_FROM)
-        - (frame is not None and frame.emulation is not None)
-        - LOW_ROWS * (_time_place(frame, size) == "below")
-    )
+    is_emulated = frame is not None and frame.emulation is not None
+    height = size.height - 1  # the row of the state
+    if size.height >= _HELP_FROM:
+        height -= 1
+    if is_emulated:
+        height -= 1  # the row that names the hardware's limit
+    if _time_place(frame, size) == "below":
+        height -= LOW_ROWS
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
     spare = height - knobs.height_of(frame)
-    if (
-        frame is not None and frame.emulation is not None
-    ):  # its knobs and its limit take no room from the changes
+    if frame is not None and is_emulated:  # hardware knobs take no room from the list of changes
         spare += len(knobs.hardware_controls(frame)) + 2
     if spare + _SCROLLED_MAX >= _LOWER_ROWS[0]:
         below_all = height - len(knobs.controls(frame)) - 2  # the titles give way first
         lower = max(below_all, min(spare + _SCROLLED_MAX, _THREE_CHANGES_ROWS))
         height -= min(lower, _LOWER_ROWS[-1])
-    return Size(knobs.WIDTH_MIN + 4 * (size.width >= 110), height)
+    return Size(knobs.WIDTH_MIN + 4 if size.width >= 110 else knobs.WIDTH_MIN, height)
 
 
 def figure_at(size: Size, x: int, y: int) -> int | None:
     """Return which row of the figures a cell is in."""
-    place = y - 1 - (size.height >= _ROOMY)
+    first_y = 2 if size.height >= _ROOMY else 1  # below the box's edge and the column titles
+    place = y - first_y
     return place if x >= panel_size(size).width and 0 <= place < len(FIGURES) else None
 
 
@@ -157,7 +157,7 @@ def _effect_rows(
 
 
 def _time_place(frame: ClusterFrame | None, size: Size) -> Literal["beside", "below", "nowhere"]:
-    """The panel gives way to a sweep's curve and to the disks, and to the figures on a very low page."""
+    """Decide where the panel of a write's time goes. A sweep, the disks and a very low page leave no room for it."""
     if frame is None or frame.sweep or (frame.knobs and frame.knobs.writes_records):
         return "nowhere"
     if not is_traced(frame) or size.height < _TIME_FROM:
@@ -167,6 +167,7 @@ def _time_place(frame: ClusterFrame | None, size: Size) -> Literal["beside", "be
 
 
 def _filled(rows: Sequence[Row], size: Size) -> tuple[Row, ...]:
+    """Cut or pad rows to exactly `size`."""
     return tuple(fit(rows[y] if y < len(rows) else (), size.width) for y in range(size.height))
 
 
@@ -189,30 +190,30 @@ def _figure_rows(
     rows: list[Row] = []
     if room.height >= _ROOMY:
         rows.append(((titles + f"last {seconds} s" if past else titles.rstrip(), "dim"),))
-    for at in listed(picture.frame, changes):
-        figure = ALL_FIGURES[at]
-        is_charted = at == charted(view.lab.figure, changes)
-        old = f"{figure.show(before[at]).removesuffix(figure.unit)} →" if before else ""
-        times = ""
+    for index in listed(picture.frame, changes):
+        figure = ALL_FIGURES[index]
+        is_charted = index == charted(view.lab.figure, changes)
+        old = f"{figure.show(before[index]).removesuffix(figure.unit)} →" if before else ""
+        factor = ""
         style = "dim"
         if change and compared and change.explains(figure):
-            times, style = verdict(figure, compared.differences[at], compared.machine)
+            factor, style = verdict(figure, compared.differences[index], compared.machine)
         values = [figure.of(sample) for sample in past]
         line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
         rows.append(
             (
                 (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
                 (f"{old:>9}", "text"),
-                (f"{figure.show(now[at]):>9}", "stale" if change and not after else "strong"),
-                (f" {times if len(times) < 7 else times.replace(' ', ''):<6}", style),
+                (f"{figure.show(now[index]):>9}", "stale" if change and not after else "strong"),
+                (f" {factor if len(factor) < 7 else factor.replace(' ', ''):<6}", style),
                 (f"  {line}" if past else "", "bar" if is_charted else "calm"),
             )
         )
     recent = mean_load(x.figures.machine for x in history.between(now_ms - SPAN_MS, now_ms))
     if change and compared:
         judged = [
-            x
-            for figure, x in zip(ALL_FIGURES, compared.differences, strict=True)
+            difference
+            for figure, difference in zip(ALL_FIGURES, compared.differences, strict=True)
             if change.explains(figure)
         ]
         rows.append(((" ", "text"), caveat(judged, compared.machine)))
@@ -223,12 +224,14 @@ def _figure_rows(
 
 
 def _titled(change: Change, width: int) -> list[Span]:
+    """Return a change as a title, such as "◆2 writers: 1 → 64", shortened to `width`."""
     mark = f"◆{change.number} "
     text = str(change)
     turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
     for omitted in range(len(turns)):  # the oldest turns give way
         if len(mark + text) > width:
-            text = ", ".join((["…"] if omitted else []) + turns[omitted:])
+            ellipsis = ["…"] if omitted else []
+            text = ", ".join(ellipsis + turns[omitted:])
     return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
 
 
@@ -267,8 +270,8 @@ def _chart_rows(
     newest = max(marked, default=-1)
     for line in range(height, 0, -1):
         signs = (
-            "↑" if line == height and (x or 0) > top else column(x, top, height, line)
-            for x in values
+            "↑" if line == height and (value or 0) > top else column(value, top, height, line)
+            for value in values
         )
         spans = (
             ("┊", "dim") if sign == " " and x in marked else (sign, "bar" if x > newest else "calm")
@@ -281,6 +284,7 @@ def _chart_rows(
 
 
 def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the box that lists each node with its role and its fsyncs per second."""
     seen = cells.seen_by_node(picture, frame, view)
     rows = list[Row]()
     for part in nodes_shown(frame, view, size.height - 2):
@@ -291,6 +295,7 @@ def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) ->
 
 
 def _change_rows(picture: Picture, changes: Sequence[Change], size: Size) -> tuple[Row, ...]:
+    """Return the box of the latest changes. Each takes two rows: the knobs, and their effect."""
     rows: list[Row] = []
     for change in changes[-((size.height - 2) // 2) :]:
         rows.append(((" ", "text"), *_titled(change, size.width - 4)))
@@ -316,12 +321,13 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
     if news := _load_news(frame):
         left = news if width_of([*left, *news, *right]) > width else left + news
-    if (found := stretch_of(frame)) and found.overrules_user:
+    stretch = stretch_of(frame)
+    if stretch and stretch.overrules_user:
         left = _stretched(frame)
     left += fault_spans(frame.faults, width - width_of([*left, *right]))
     if (
-        found
-        and not found.overrules_user
+        stretch
+        and not stretch.overrules_user
         and width_of([*left, *_stretched(frame), *right]) <= width
     ):
         left += _stretched(frame)
@@ -343,17 +349,23 @@ def _load_news(frame: ClusterFrame) -> list[Span]:
     if (load := frame.load) is None:
         return []
     spans = [(f"  {load.overload} ", "warn")] if load.overload else []
-    if medians := [f"{x.region} {x.p50_ms:,.0f}" for x in load.regions if x.p50_ms is not None]:
+    if medians := [
+        f"{writes.region} {writes.p50_ms:,.0f}"
+        for writes in load.regions
+        if writes.p50_ms is not None
+    ]:
         spans.append((f"  from {', '.join(medians)} ms ", "text"))
     return spans
 
 
 def _stretched(frame: ClusterFrame) -> list[Span]:
-    found = stretch_of(frame)
-    return [(f"  {found} ", "warn")] if found else []
+    """Return a warning if the nodes have lengthened their election timeout."""
+    stretch = stretch_of(frame)
+    return [(f"  {stretch} ", "warn")] if stretch else []
 
 
 def _lost(frame: ClusterFrame) -> list[Span]:
+    """Return an alarm if acknowledged writes were lost."""
     lost = frame.load.lost if frame.load else 0
     return [(f" {counted(lost, 'acknowledged write')} LOST ", "bad")] if lost else []
 
@@ -372,8 +384,7 @@ def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
             (f" {load.stale:,} of {load.reads:,} answers stale ", "warn" if load.stale else "dim")
         ]
     if load and (lost or is_on):
-        return lost or [
-            (f" {load.acked:,} acknowledged{(', 0 lost' if load.audits else '')} ", "dim")
-        ]
+        audited = ", 0 lost" if load.audits else ""
+        return lost or [(f" {load.acked:,} acknowledged{audited} ", "dim")]
     can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)
     return [(" W ", "key"), (" starts a load ", "strong")] if can_start else []

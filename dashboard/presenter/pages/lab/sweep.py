@@ -57,6 +57,7 @@ def measured_figures(sweep: Sweep) -> tuple[int, ...]:
 
 
 def _is_of_timer(sweep: Sweep) -> bool:
+    """Tell whether the swept knob is one of Raft's timers."""
     return sweep.knob in KNOBS and KNOBS[sweep.knob].part == "timers"
 
 
@@ -76,14 +77,14 @@ def _trade_rows(sweep: Sweep) -> list[Row]:
         ((f" {'':<13}{'ms without':>12}{'needless':>16}", "dim"),),
         ((f" {_label(sweep):<13}{'a leader':>12}{'elections/min':>16}", "dim"),),
     ]
-    for gap, elections in zip(*(cells_of(sweep, at) for at in OF_TIMERS), strict=True):
+    for gap, elections in zip(*(cells_of(sweep, index) for index in OF_TIMERS), strict=True):
         rows.append(
             ((f" {gap.value:<13}", "text"), (f"{gap.median:>12}{elections.median:>16}", "strong"))
         )
     return rows + [((f" {note}", "dim"),) for note in timer_notes(sweep)]
 
 
-def cells_of(sweep: Sweep, at: int) -> list[Cells]:
+def cells_of(sweep: Sweep, index: int) -> list[Cells]:
     """Return the table of one of `ALL_FIGURES`. A factor compares with the first value."""
     knob = KNOBS.get(sweep.knob)
     machine = sweep.machine
@@ -92,56 +93,59 @@ def cells_of(sweep: Sweep, at: int) -> list[Cells]:
             knob.show(value) if knob else str(value),
             number(spread.median) if spread else UNKNOWN,
             f"{number(spread.low)} to {number(spread.high)}" if spread else UNKNOWN,
-            verdict(ALL_FIGURES[at], difference, machine) if difference else ("", "dim"),
+            verdict(ALL_FIGURES[index], difference, machine) if difference else ("", "dim"),
         )
-        for value, spread, difference in sweep.curve(FIGURE_NAMES[at])
+        for value, spread, difference in sweep.curve(FIGURE_NAMES[index])
     ]
 
 
 def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     """Return a box of exactly `size`. A low one has no room for the curve."""
-    at = swept_figure(sweep, view)
-    figure = ALL_FIGURES[at]
-    curve = sweep.curve(FIGURE_NAMES[at])
-    cells = cells_of(sweep, at)
+    index = swept_figure(sweep, view)
+    figure = ALL_FIGURES[index]
+    curve = sweep.curve(FIGURE_NAMES[index])
+    cells = cells_of(sweep, index)
     inner = size.width - 2
-    width = max(len(_label(sweep)), *(len(x.value) for x in cells))
+    width = max(len(_label(sweep)), *(len(value_cells.value) for value_cells in cells))
     room = inner - 18  # for the value and its spread
-    wide = min(17, max(room - width, *(len(x.spread) + 1 for x in cells)))
-    width = min(width, max(1, room - wide))
+    spread_width = min(
+        17, max(room - width, *(len(value_cells.spread) + 1 for value_cells in cells))
+    )
+    width = min(width, max(1, room - spread_width))
     rows: list[Row] = [((f" {clip(_label(sweep), width):<{width}} {'median':>7}  spread", "dim"),)]
-    for x in cells:
-        value = f" {clip(x.value, width):<{width}} "
+    for value_cells in cells:
+        value = f" {clip(value_cells.value, width):<{width}} "
         rows.append(
             (
                 (value, "text"),
-                (f"{x.median:>7}", "strong"),
-                (f"  {x.spread:<{wide}}", "text"),
-                x.verdict,
+                (f"{value_cells.median:>7}", "strong"),
+                (f"  {value_cells.spread:<{spread_width}}", "text"),
+                value_cells.verdict,
             )
         )
-    differences = [x.difference for x in curve if x.difference]
-    if at in OF_TIMERS:
+    differences = [point.difference for point in curve if point.difference]
+    if index in OF_TIMERS:
         rows = _trade_rows(sweep)
         differences = []
-    for x, (_, stale, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
-        if at in OF_READS and stale and stale.high:
+    for value_cells, (_, stale, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
+        if index in OF_READS and stale and stale.high:
             rate = number(stale.median) if stale.median else f"up to {number(stale.high)}"
-            rows.append(((f" {x.value}: {rate} stale answers/s", "warn"),))
-    if (note := caveat(differences, sweep.machine))[0]:
-        rows.append(((" ", "text"), (host_warning(sweep) or note[0], note[1])))
+            rows.append(((f" {value_cells.value}: {rate} stale answers/s", "warn"),))
+    note, note_style = caveat(differences, sweep.machine)
+    if note:
+        rows.append(((" ", "text"), (host_warning(sweep) or note, note_style)))
     if sweep.unsteady:
         rows.append(((f" {sweep.unsteady}", "warn"),))
     if sweep.problem:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
     if (height := size.height - 3 - len(rows)) >= _PLOT_ROWS_MIN:
-        spreads = [x.spread for x in curve]
+        spreads = [point.spread for point in curve]
         area = Size(inner, height)
-        if sweep.knob == "rate" and at in _LATENCIES:
+        if sweep.knob == "rate" and index in _LATENCIES:
             rows[:0] = _plot_by_throughput(spreads, sweep.throughputs(), area)
         else:
-            rows[:0] = _plot(spreads, [x.value for x in cells], area)
+            rows[:0] = _plot(spreads, [value_cells.value for value_cells in cells], area)
     title = [
         ("Sweep: ", "mark"),
         (figure.label, "title"),
@@ -152,11 +156,12 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _label(sweep: Sweep) -> str:
-    """A recording may have a knob of a later release."""
+    """Return the swept knob's label, or its name if a recording has a knob that this release lacks."""
     return KNOBS[sweep.knob].label if sweep.knob in KNOBS else sweep.knob
 
 
 def _state(sweep: Sweep) -> str:
+    """Return the sweep's progress, such as "run 3 of 12"."""
     if sweep.state == "measuring":
         return f"run {min(len(sweep.turns) + 1, sweep.turns_planned)} of {sweep.turns_planned}"
     return "restoring" if sweep.state == "restoring" else f"{len(sweep.turns)} runs"
@@ -165,7 +170,7 @@ def _state(sweep: Sweep) -> str:
 def _plot(spreads: Sequence[Spread | None], labels: Sequence[str], size: Size) -> list[Row]:
     """Return `size.height` rows on a scale from 0, and one more for the labels."""
     step = max(1, (size.width - _SCALE_CELLS - 1) // len(spreads))
-    points = [(at * step + step // 2, spread) for at, spread in enumerate(spreads) if spread]
+    points = [(index * step + step // 2, spread) for index, spread in enumerate(spreads) if spread]
     axis = "".join(f"{clip(label, max(1, step - 1)):^{step | 1}}"[:step] for label in labels)
     return _curve(points, axis, size.height)
 
@@ -185,15 +190,18 @@ def _plot_by_throughput(
 
 
 def _curve(points: Sequence[tuple[int, Spread]], axis: str, height: int) -> list[Row]:
+    """Plot `points` (column, spread) above `axis`: ● at the median, a whisker for the spread, dots in between."""
     top = max((spread.high for _, spread in points), default=0)
     signs: dict[tuple[int, int], Span] = {}
 
     def line_of(value: float) -> int:
         return round(value / (top or 1) * (height - 1))
 
-    for (left, one), (right, other) in pairwise(points):
+    for (left, left_spread), (right, right_spread) in pairwise(points):
         for x in range(left + 1, right):
-            between = one.median + (other.median - one.median) * (x - left) / (right - left)
+            between = left_spread.median + (right_spread.median - left_spread.median) * (
+                x - left
+            ) / (right - left)
             signs[x, line_of(between)] = "·", "calm"
     for x, spread in points:
         low, high = line_of(spread.low), line_of(spread.high)

@@ -62,6 +62,7 @@ def time_panel(
 
 
 def _why(frame: ClusterFrame) -> str:
+    """Say why a write's time is not known."""
     if frame.knobs and frame.knobs.load and not frame.knobs.writes_records:
         return "measuring …"
     has_writes = any(part.rates and part.rates.writes_per_s for part in frame.nodes)
@@ -69,6 +70,7 @@ def _why(frame: ClusterFrame) -> str:
 
 
 def _each_part(time: WriteTime, room: Size) -> list[Row]:
+    """Return a row for each part of a write's time: "fsync  1.2 ms ━━━───  40 %"."""
     rows: list[Row] = []
     whole = sum(time.parts.values()) or 1
     for (name, ms), meaning in zip(time.parts.items(), WRITE_PARTS.values(), strict=True):
@@ -86,6 +88,7 @@ def _each_part(time: WriteTime, room: Size) -> list[Row]:
 
 
 def _all_parts(time: WriteTime, width: int) -> Row:
+    """Return one row for a write's time: a legend of its parts, and a stacked bar if there is room."""
     cells = width - _LEGEND_CELLS - 1
     has_bar = cells >= _BAR_CELLS_MIN
     legend: list[Span] = []

@@ -38,30 +38,35 @@ class Write:
 
 
 def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageRecord]:
-    """Return the appends with the entry, and each node's first sync, acknowledgement and commit of it.
+    """Return the records that carry a write: its appends, and each node's first sync, reply and commit.
 
-    They are returned without a family, so that they are not folded. After a gap, the first record that is
-    left may not be the first that there was. So only those count that were returned before.
+    Their family is cleared, so that the page does not fold them. After a gap, a node's first
+    remaining record may not be its true first. So only a record that an earlier call has returned
+    (and that has no family) counts there.
     """
+    if not write.index:
+        return []
     found: dict[object, MessageRecord] = {}
-    blind: set[str] = set()
-    """The nodes with a gap; "" stands for all."""
-    if write.index:
-        for record in records:
-            if record.at_us < write.began_us or record.group not in (None, write.group):
+    with_gap: set[str] = set()  # names of nodes; "" stands for all
+    for record in records:
+        if record.at_us < write.began_us or record.group not in (None, write.group):
+            continue
+        kind = record.kind
+        fields = record.fields
+        if kind == GAP and (record.sender or fields.get("family") == APPENDS):
+            with_gap.add(record.sender)
+        elif kind == "Append" and 0 < write.index - fields["prev_index"] <= fields["entries"]:
+            found[record.sequence] = record
+        elif kind in _STEPS and fields.get("ok", True):
+            entries_after = fields.get("index", 0) - write.index
+            if entries_after < 0:
                 continue
-            kind = record.kind
-            fields = record.fields
-            is_sure = not record.family or blind.isdisjoint(("", record.sender))
-            if kind == GAP and (record.sender or fields.get("family") == APPENDS):
-                blind.add(record.sender)
-            elif kind == "Append" and 0 < write.index - fields["prev_index"] <= fields["entries"]:
-                found[record.sequence] = record
-            elif kind in _STEPS and fields.get("ok", True):
-                beyond = fields.get("index", 0) - write.index
-                # A sync says which entries it stores, so a gap before it does not matter.
-                if beyond >= 0 and (beyond < fields["entries"] if kind == "sync" else is_sure):
-                    found.setdefault((kind, record.sender), record)
+            if kind == "sync":  # it says which entries it stores, so a gap does not matter
+                is_first = entries_after < fields["entries"]
+            else:
+                is_first = not record.family or with_gap.isdisjoint(("", record.sender))
+            if is_first:
+                found.setdefault((kind, record.sender), record)
     return [replace(record, family="") for record in found.values()]
 
 
@@ -69,18 +74,18 @@ def with_write(
     records: Sequence[MessageRecord], write: Write, now_ms: int
 ) -> tuple[list[MessageRecord], frozenset[int]]:
     """Add the client's request and answer, and unfold what carries the write. Also return their numbers."""
-    own = carriers(records, write)
+    added = carriers(records, write)
     leader = f"n{write.leader}" if write.leader else ""
     put = MessageRecord(sequence=_PUT, at_us=write.began_us, kind="Put", sender=CLIENT)
     if leader:
-        own.append(replace(put, receiver=leader, summary=write.text, fate="delivered"))
+        added.append(replace(put, receiver=leader, summary=write.text, fate="delivered"))
     else:
-        own.append(replace(put, summary=f"put {write.text}"))
+        added.append(replace(put, summary=f"put {write.text}"))
     if write.ended_us is not None and write.answer and leader:
-        reply = replace(own[-1], sender=leader, receiver=CLIENT, summary=write.answer)
-        own.append(replace(reply, sequence=_ANSWER, at_us=write.ended_us, kind="PutReply"))
-    own = [record for record in own if record.unix_ms <= now_ms]
-    return merged(records, own), frozenset(record.sequence for record in own)
+        reply = replace(added[-1], sender=leader, receiver=CLIENT, summary=write.answer)
+        added.append(replace(reply, sequence=_ANSWER, at_us=write.ended_us, kind="PutReply"))
+    added = [record for record in added if record.unix_ms <= now_ms]
+    return merged(records, added), frozenset(record.sequence for record in added)
 
 
 def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame) -> str:
@@ -114,9 +119,13 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
     ]
     steps = [f"entry {write.index:,} of term {write.term}"]
     steps.append(f"stored on {', '.join(stored)}" if stored else "not stored")
-    if (has_ended and write.answer) or any(s.commit >= write.index for s in having.values()):
+    if (has_ended and write.answer) or any(
+        state.commit >= write.index for state in having.values()
+    ):
         latest_us = write.ended_us if write.answer and write.ended_us else inf
-        commits = (at for (kind, _), at in times.items() if kind == "commit" and at <= latest_us)
+        commits = (
+            at_us for (kind, _), at_us in times.items() if kind == "commit" and at_us <= latest_us
+        )
         steps.append(f"committed{after(min(commits, default=None))}")
     elif any(state.commit >= write.index for state in states.values()):
         steps.append("another entry was committed in its place")
@@ -130,4 +139,4 @@ def _has(state: GroupSnapshot, write: Write) -> bool:
     """Tell whether a node's log has the entry. One that is older than the known terms counts."""
     runs = zip(state.log[::2], state.log[1::2], strict=True)
     terms = [term for first, term in runs if first <= write.index]
-    return state.last >= write.index and terms[-1:] in ([], [write.term])
+    return state.last >= write.index and (not terms or terms[-1] == write.term)

@@ -1,6 +1,6 @@
 """The page of messages: the nodes above a sequence diagram, and below it the selected line's fields."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from cluster.common.names import NUMBERED, NodeNames
@@ -73,7 +73,8 @@ def matching(
         hidden = filtered(found, [word]) if word in names else filtered(found, (), [word])
         gone = {record.sequence for record in hidden if record.kind != GAP}
         found = [record for record in found if record.sequence not in gone]
-    samples = [r for r in {(r.kind, r.family): r for r in records}.values() if r.kind != GAP]
+    example_by_kind = {(record.kind, record.family): record for record in records}
+    samples = [record for record in example_by_kind.values() if record.kind != GAP]
     bare = (word.removeprefix("-") for word in wanted)
     absent = [word for word in bare if word not in names and not filtered(samples, (), [word])]
     known = " ".join(sorted({record.kind for record in samples})) or "none"
@@ -85,7 +86,9 @@ def event_records(
 ) -> list[MessageRecord]:
     """Return faults, starts and marks as records, because they explain why messages begin or end."""
     return [
-        _record_of(e, names) for e in events if e.kind in _SHOWN_EVENTS and e.unix_ms >= start_ms
+        _record_of(event, names)
+        for event in events
+        if event.kind in _SHOWN_EVENTS and event.unix_ms >= start_ms
     ]
 
 
@@ -110,32 +113,34 @@ def is_held(frame: ClusterFrame | None) -> bool:
 
 
 def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
-    """Return the page."""
+    """Return the page in exactly `size`: the heads of the tracks, the diagram, and the selected line's details."""
     inner = size.width - 2
     room = size.height - 2
     nodes = [picture.names(part.node) for part in listed(picture.frame)] if picture.frame else []
     lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
-    left = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
-    label_width = inner - left - lanes.width - 1
+    margin_width = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
+    label_width = inner - margin_width - lanes.width - 1
     lines = traffic.lines
     chosen = view.messages.chosen
     place = None if chosen is None else place_of(lines, chosen)
 
-    def rows_of(at: int) -> list[Row]:
-        line = lines[at]
+    def rows_of(index: int) -> list[Row]:
+        line = lines[index]
         is_marked = not line.folded and any(r.sequence in traffic.marked for r in line.records)
-        time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if left > 1 else ""
-        time = time[:-2] if left < MARGINS[0][0] else time
-        margins = [("▸" if at == place else " ") + time, "", "", ""]
+        time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if margin_width > 1 else ""
+        time = time[:-2] if margin_width < MARGINS[0][0] else time
+        margins = [("▸" if index == place else " ") + time, "", "", ""]
         rows = line_rows(line, lanes, label_width, marked=is_marked)
         return [
-            highlighted(((margin[:left].ljust(left), "dim"), *row), when=at == place)
+            highlighted(
+                ((margin[:margin_width].ljust(margin_width), "dim"), *row), when=index == place
+            )
             for margin, row in zip(margins, rows, strict=False)
         ]
 
     notes = _notes(picture, traffic)
     head = [
-        ((" " * left, "text"), *row, (" " + note, style))
+        ((" " * margin_width, "text"), *row, (" " + note, style))
         for row, (note, style) in zip(_heads(picture, view, lanes), notes, strict=True)
     ][: HEAD_ROWS if room > 2 * HEAD_ROWS else 1]
     below = [(traffic.unmatched if _own_filter(view) else "", "warn"), (traffic.write, "mark")]
@@ -143,32 +148,50 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
         below.insert(0, (_details(lines[place], picture.epoch_ms), "strong"))
     foot = _foot(below, inner, (room - len(head)) // 2)
     room -= len(head) + len(foot)
-    first = last = len(lines) if place is None else place
-    body: list[Row] = []
-    for share in (room // 2 + 1, room):  # the selected line stays in the middle
-        while last < len(lines) and len(body) < share:
-            body = body + rows_of(last)
-            last = last + 1
-        while first > 0 and len(body) < room:
-            rows = rows_of(first - 1)
-            if body and len(body) + len(rows) > room:  # the end of a label alone would mislead
-                body = [*[()] * (room - len(body)), *body]
-            else:
-                body = rows + body
-                first = first - 1
+    body, first, last = _lines_around(place, len(lines), room, rows_of)
     if not lines:
         body = [((f" {_nothing(view)}", "dim"),)]
     body = [*body, *[()] * room][: max(0, room)]
     title: list[Span] = [("Messages", "title")]
     if _own_filter(view):
         title.append((f" / {view.messages.only}", "warn"))
-    more = [f"{n:,} {where}" for n, where in ((first, "above"), (len(lines) - last, "below")) if n]
+    more = [
+        f"{number:,} {where}"
+        for number, where in ((first, "above"), (len(lines) - last, "below"))
+        if number
+    ]
     return box(title, [*head, *body, *foot], *size, " · ".join(more))
+
+
+def _lines_around(
+    selected: int | None, count: int, room: int, rows_of: Callable[[int], list[Row]]
+) -> tuple[list[Row], int, int]:
+    """Fill `room` rows with the lines around the selected one, or else with the newest of `count` lines.
+
+    Also return the index of the first line shown, and the index after the last.
+    """
+    first = end = count if selected is None else selected
+    body: list[Row] = []
+    # Only half the room is filled downwards at first, so that the selected line is in the middle.
+    for rows_wanted in (room // 2 + 1, room):
+        while end < count and len(body) < rows_wanted:
+            body += rows_of(end)
+            end += 1
+        while first > 0 and len(body) < room:
+            rows = rows_of(first - 1)
+            if body and len(body) + len(rows) > room:  # the end of a label alone would mislead
+                body = [*[()] * (room - len(body)), *body]
+            else:
+                body = rows + body
+                first -= 1
+    return body, first, end
 
 
 def place_of(lines: Sequence[Line], sequence: int) -> int | None:
     """Return the number of the line that has a record."""
-    return next((at for at in reversed(range(len(lines))) if lines[at].has(sequence)), None)
+    return next(
+        (index for index in reversed(range(len(lines))) if lines[index].has(sequence)), None
+    )
 
 
 def _own_filter(view: View) -> str:
@@ -178,6 +201,7 @@ def _own_filter(view: View) -> str:
 
 
 def _nothing(view: View) -> str:
+    """Say why the page has no messages."""
     if _own_filter(view):
         return "No message matches the filter; esc removes it."
     if view.messages.only:
@@ -227,7 +251,8 @@ def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
         terms = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
         role = next((text for text in terms if len(text) < pitch), sign)
         timer = _timer(part, view.group, pitch - 1) if part else ""
-        columns.append([(short[: pitch - (pitch > 3)], named), (role, style), (timer, "bar")])
+        name_width = pitch - 1 if pitch > 3 else pitch
+        columns.append([(short[:name_width], named), (role, style), (timer, "bar")])
     return [
         tuple(span for column in columns for span in _centred(column[row], pitch))
         for row in range(HEAD_ROWS)
@@ -235,6 +260,7 @@ def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
 
 
 def _centred(span: Span, pitch: int) -> Row:
+    """Centre a span in a track that is `pitch` cells wide."""
     before = (pitch - len(span[0])) // 2
     return (" " * before, "text"), span, (" " * (pitch - before - len(span[0])), "text")
 
@@ -248,6 +274,7 @@ def _timer(part: NodeFrame, group: int, cells: int) -> str:
 
 
 def _details(line: Line, epoch_ms: int) -> str:
+    """Describe the selected line: "Vote: term=2 · sent 0:03.120 · arrived after 0.40 ms"."""
     first = line.records[0]
     if line.folded:
         return f"{label(line)} · enter shows each"
@@ -257,7 +284,8 @@ def _details(line: Line, epoch_ms: int) -> str:
         words.append(f"the first of {len(line.records)}; enter shows each")
     elif first.received_us is not None:
         took_ms = (first.received_us - first.at_us) / 1000
-        words.append(f"arrived after {f'{took_ms:.2f} ms' if took_ms < 10 else duration(took_ms)}")
+        took = f"{took_ms:.2f} ms" if took_ms < 10 else duration(took_ms)
+        words.append(f"arrived after {took}")
     if first.fate == "held":
         words.append(f"held as {first.id}")
     elif first.fate_text:
@@ -270,9 +298,9 @@ def _foot(texts: Sequence[Span], width: int, height: int) -> list[Row]:
     texts = [(printable(text), style) for text, style in texts if text]
     rows: list[Row] = []
     for number, (text, style) in enumerate(texts):
-        share = max(1, height - 1 - len(rows) - (len(texts) - number - 1))
-        parts = [plain(row) for row in wrapped([(text, style)], max(8, width - 2))]
-        if len(parts) > share:
-            parts[share - 1 :] = [clip(" ".join(parts[share - 1 :]), width - 2)]
-        rows += (((f" {part}", style),) for part in parts)
+        rows_max = max(1, height - 1 - len(rows) - (len(texts) - number - 1))
+        lines = [plain(row) for row in wrapped([(text, style)], max(8, width - 2))]
+        if len(lines) > rows_max:
+            lines[rows_max - 1 :] = [clip(" ".join(lines[rows_max - 1 :]), width - 2)]
+        rows += (((f" {line}", style),) for line in lines)
     return [(("─" * width, "frame"),), *rows][:height] if rows and height > 1 else []

@@ -67,8 +67,10 @@ def lanes_for(names: Sequence[str], width: int) -> Lanes:
     if len(names) > most:
         names = (*names[: most - 1], OTHERS)
     count = max(1, len(names))
-    widest = width // (14 if width < 110 else 12)  # at 80 columns, an Append then fits one row
-    pitch = max(min(3 if width < 110 else 4, most // count), min(widest, width // 3 // count))
+    is_narrow = width < 110
+    pitch_max = width // (14 if is_narrow else 12)  # at 80 columns, an Append then fits one row
+    pitch_min = min(3 if is_narrow else 4, most // count)
+    pitch = max(pitch_min, min(pitch_max, width // 3 // count))
     return Lanes(tuple(names), pitch)
 
 
@@ -108,14 +110,26 @@ def _line_to_join(
 
 
 def _joins(line: Line, record: MessageRecord) -> bool:
-    def said(r: MessageRecord) -> tuple[object, ...]:
-        return r.kind, r.summary, r.reason, r.failed, r.fault, r.duplicate, r.group, not r.receiver
+    """Tell whether a record can share a line: all say the same, from one sender or to one receiver."""
 
-    if said(line.records[0]) != said(record):
+    def content(message: MessageRecord) -> tuple[object, ...]:
+        return (
+            message.kind,
+            message.summary,
+            message.reason,
+            message.failed,
+            message.fault,
+            message.duplicate,
+            message.group,
+            not message.receiver,
+        )
+
+    if content(line.records[0]) != content(record):
         return False
     records = (*line.records, record)
-    ends = len({r.sender for r in records}), len({r.receiver for r in records})
-    return sorted(ends) == [1, len(records)]
+    senders = len({message.sender for message in records})
+    receivers = len({message.receiver for message in records})
+    return (senders, receivers) in ((1, len(records)), (len(records), 1))
 
 
 def line_rows(line: Line, lanes: Lanes, label_width: int, *, marked: bool = False) -> list[Row]:
@@ -159,15 +173,18 @@ def _fate(record: MessageRecord) -> str:
 
 
 def _names(names: Iterable[str]) -> str:
+    """List a few names, as in "n2,n10", or count many: "7 nodes"."""
     found = sorted(set(names), key=lambda name: (len(name), name))
     return ",".join(found) if len(found) <= NAMES_MAX else f"{len(found)} nodes"
 
 
 def _sign(record: MessageRecord) -> Span:
+    """Return the sign of a step within a node, or of an event."""
     return _SIGNS.get(record.kind) or event_sign(record.kind)
 
 
 def _style(line: Line) -> str:
+    """Return the style of a line, by the outcome of its first record."""
     first = line.records[0]
     if first.failed:
         return "stale"
@@ -186,11 +203,11 @@ def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
         run = dict.fromkeys(range(min(ends), max(ends)), ("·", style))
         return run | dict.fromkeys(ends, ("╳" if first.failed else "•", style))
     if not first.receiver:
-        sign, own = _sign(first)
+        sign, sign_style = _sign(first)
         named = {record.sender for record in line.records}
         if not first.sender:  # it concerns those that it names, or all
             named = set(re.split(r"\W+", first.summary)) & set(lanes.names) or set(lanes.names)
-        return dict.fromkeys(map(lanes.x, named), (sign, style if style == "mark" else own))
+        return dict.fromkeys(map(lanes.x, named), (sign, style if style == "mark" else sign_style))
     shafts: dict[int, Span] = {}
     tips: dict[int, Span] = {}
     # A message that has arrived is drawn over one that has not.
@@ -208,6 +225,7 @@ def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
 
 
 def _tip(record: MessageRecord, step: int, style: str) -> Span:
+    """Return the end of a message's arrow. `step` is 1 for an arrow to the right, and -1 to the left."""
     if record.failed:
         return "╳", "cut"
     if record.fate == "held":
@@ -216,6 +234,7 @@ def _tip(record: MessageRecord, step: int, style: str) -> Span:
 
 
 def _cells(lanes: Lanes, marks: Mapping[int, Span]) -> Row:
+    """Draw one row of the lifelines, with `marks` (by column) on top of them."""
     lifelines = dict.fromkeys(map(lanes.x, lanes.names), ("│", "frame"))
     spans: list[Span] = []
     for x in range(lanes.width):

@@ -5,6 +5,7 @@ powers of two. They cover the last seconds, or the time since the start if no no
 """
 
 from itertools import zip_longest
+from math import ceil
 from typing import Final
 
 from cluster.emulator.status.frames import ClusterFrame
@@ -17,13 +18,19 @@ from dashboard.presenter.view import Picture, Size, View, nodes_shown
 AXIS_CELLS: Final = 6
 STEP_MS: Final = 1_000
 HISTOGRAM_MS: Final = 5_000
+_BAND_LABEL_CELLS: Final = 8
+_PERCENT_CELLS: Final = 8
 LATENCY_TOPS_US: Final = (256, 512, 1024, 2048, 4096, 8192, 16384, 32768)
 LATENCY_TITLES: Final = ("≤.25", ".5", "1", "2", "4", "8", "16", "32", ">")
 
 
 def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
     """Return each node's histograms, and words for the time that they cover."""
-    totals = {one.node: one for one in syncs_of(picture.frame)} if picture.frame else {}
+    totals = (
+        {histograms.node: histograms for histograms in syncs_of(picture.frame)}
+        if picture.frame
+        else {}
+    )
     past = picture.history.between(picture.now_ms - HISTOGRAM_MS - STEP_MS // 2, picture.now_ms)
     first = next((sample for sample in past if sample.syncs), None)
     recent = dict(totals)
@@ -33,27 +40,30 @@ def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
                 entries = _grown(old.entries, new.entries)
                 latency_us = _grown(old.latency_us, new.latency_us)
                 recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
-    if first is None or not any(any(one.entries) or any(one.latency_us) for one in recent.values()):
+    if first is None or not any(
+        any(histograms.entries) or any(histograms.latency_us) for histograms in recent.values()
+    ):
         return totals, "since start"
     return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"
 
 
 def _grown(old: tuple[int, ...], new: tuple[int, ...]) -> tuple[int, ...]:
+    """Return by how much each bucket of a histogram has grown."""
     return tuple(max(0, after - before) for before, after in zip_longest(old, new, fillvalue=0))
 
 
 def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the three charts side by side, or fewer if there is less room."""
-    parts = [commit_chart, entries_chart, latency_chart]
+    charts = [commit_chart, entries_chart, latency_chart]
     if size.width < 100:
-        parts = [commit_chart, entries_chart]
+        charts = [commit_chart, entries_chart]
     if size.width < 60:
-        parts = [entries_chart]
-    widths = [size.width // len(parts)] * len(parts)
+        charts = [entries_chart]
+    widths = [size.width // len(charts)] * len(charts)
     widths[-1] += size.width - sum(widths)
     drawn = [
-        part(picture, view, Size(width, size.height))
-        for part, width in zip(parts, widths, strict=True)
+        draw(picture, view, Size(width, size.height))
+        for draw, width in zip(charts, widths, strict=True)
     ]
     return side_by_side(*drawn)
 
@@ -69,11 +79,13 @@ def commit_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     top = nice_ceiling(max((value for value in values if value is not None), default=0))
     title: list[Span] = [("Commits per second", "title")]
     bars = max(1, height - 1)
-    bars -= bars > 6 and bars % 2  # an odd number of lines gives no round numbers
-    marked = bars // next(parts for parts in (5, 4, 2, 1) if bars % parts == 0)
+    if bars > 6 and bars % 2:  # an odd number of lines gives no round numbers
+        bars -= 1
+    tick_count = next(ticks for ticks in (5, 4, 2, 1) if bars % ticks == 0)
+    lines_per_tick = bars // tick_count
     rows: list[Row] = []
     for line in range(bars, 0, -1):
-        mark = scaled(top * line / bars, 5) if line % marked == 0 else ""
+        mark = scaled(top * line / bars, 5) if line % lines_per_tick == 0 else ""
         text = "".join(column(value, top, bars, line) for value in values)
         rows.append(fit([(mark.rjust(5), "dim"), ("┤", "dim"), (text, "bar")], inner))
     if height > 1:
@@ -114,14 +126,14 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     buckets = syncs[snapshot.node].entries
     bands = _bands(buckets, height) if any(buckets) else []
     total = sum(number for _, number in bands)
-    room = max(1, inner - 9 - 8)
+    room = max(1, inner - _BAND_LABEL_CELLS - 1 - _PERCENT_CELLS)
     rows = []
     for label, number in bands:
         share = number / total
         rows.append(
             fit(
                 [
-                    (label.rjust(8), "dim"),
+                    (label.rjust(_BAND_LABEL_CELLS), "dim"),
                     (" ", "text"),
                     (bar(share, room).ljust(room), "bar"),
                     (f"{share:7.1%}", "text"),
@@ -143,13 +155,16 @@ def _node_shown(frame: ClusterFrame | None, view: View) -> int | None:
 
 
 def _bands(buckets: tuple[int, ...], rows: int) -> list[tuple[str, int]]:
-    """Join neighbouring buckets until they fit. Bucket n counts values from 2^(n-1) below 2^n."""
-    first = next(i for i, number in enumerate(buckets) if number)
-    last = max(i for i, number in enumerate(buckets) if number)
-    width = -(-(last - first + 1) // max(1, rows))
+    """Merge a histogram's buckets into at most `rows` bands, each with its label and count: ("4-15", 120).
+
+    Bucket n counts the values from 2^(n-1) to below 2^n.
+    """
+    first = next(index for index, number in enumerate(buckets) if number)
+    last = max(index for index, number in enumerate(buckets) if number)
+    buckets_per_band = ceil((last - first + 1) / max(1, rows))
     bands = []
-    for start in range(first, last + 1, width):
-        end = min(start + width - 1, last)
+    for start in range(first, last + 1, buckets_per_band):
+        end = min(start + buckets_per_band - 1, last)
         low = 1 << (start - 1) if start else 0
         high = (1 << end) - 1 if end else 0
         label = f"{low}" if low >= high else f"{_short(low)}-{_short(high)}"
@@ -158,6 +173,7 @@ def _bands(buckets: tuple[int, ...], rows: int) -> list[tuple[str, int]]:
 
 
 def _short(value: int) -> str:
+    """Shorten a bucket's limit: 2048 becomes "2k"."""
     return str(value) if value < 1024 else f"{value // 1024}k"
 
 
@@ -169,35 +185,41 @@ def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
     if frame is None:
         return box(title, [], size.width, size.height)
-    cell = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
-    head = "     " + "".join(title.rjust(cell) for title in LATENCY_TITLES)
+    cell_width = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
+    head = "     " + "".join(title.rjust(cell_width) for title in LATENCY_TITLES)
     rows = [fit([(head, "dim")], inner)]
     room = size.height - 3
-    parts = nodes_shown(frame, view, room)
-    if len(parts) < len(frame.nodes):
+    shown = nodes_shown(frame, view, room)
+    if len(shown) < len(frame.nodes):
         title = [
             *title[:1],
-            (f" ms, {window} {frame.names(parts[0].node)}-{frame.names(parts[-1].node)}", "dim"),
+            (f" ms, {window} {frame.names(shown[0].node)}-{frame.names(shown[-1].node)}", "dim"),
         ]
-    for part in parts:
+    for part in shown:
         buckets = syncs[part.node].latency_us if part.node in syncs else ()
         name: Span = (f" {frame.names(part.node)}".ljust(5), "text" if part.fresh else "dim")
-        rows.append(fit([name, *_heat(buckets, cell)], inner))
+        rows.append(fit([name, *_heat(buckets, cell_width)], inner))
     return box(title, rows, size.width, size.height)
 
 
-def _heat(buckets: tuple[int, ...], cell: int) -> list[Span]:
+def _heat(buckets: tuple[int, ...], cell_width: int) -> list[Span]:
+    """Draw a histogram of latencies as one block per column of `LATENCY_TITLES`. Those above 8 ms warn."""
     if not any(buckets):
-        return [(UNKNOWN.rjust(cell), "dim")] * len(LATENCY_TITLES)
+        return [(UNKNOWN.rjust(cell_width), "dim")] * len(LATENCY_TITLES)
     sums = [0] * len(LATENCY_TITLES)
     for place, number in enumerate(buckets):
-        top = 1 << place
-        band = next((i for i, limit in enumerate(LATENCY_TOPS_US) if top <= limit), len(sums) - 1)
+        top_us = 1 << place
+        band = next(
+            (index for index, limit in enumerate(LATENCY_TOPS_US) if top_us <= limit), len(sums) - 1
+        )
         sums[band] += number
     most = max(sums)
     spans: list[Span] = []
     for band, number in enumerate(sums):
-        sign = BLOCKS[max(0, round(number / most * 8) - 1)] if number else "·"
-        slow = band > LATENCY_TITLES.index("8") and number
-        spans.append((sign.rjust(cell), "warn" if slow else ("bar" if number else "dim")))
+        if not number:
+            spans.append(("·".rjust(cell_width), "dim"))
+            continue
+        sign = BLOCKS[max(0, round(number / most * len(BLOCKS)) - 1)]
+        is_slow = band > LATENCY_TITLES.index("8")
+        spans.append((sign.rjust(cell_width), "warn" if is_slow else "bar"))
     return spans

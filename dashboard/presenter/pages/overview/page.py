@@ -19,7 +19,10 @@ CHARTS_FULL: Final = 12
 
 def table_height(picture: Picture, width: int) -> int:
     """Return the rows that the table needs for all nodes."""
-    return len(picture.frame.nodes) + (4 if width >= WIDE else 3) if picture.frame else 0
+    if picture.frame is None:
+        return 0
+    title_and_frame_rows = 4 if width >= WIDE else 3
+    return len(picture.frame.nodes) + title_and_frame_rows
 
 
 def table_of_nodes(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
@@ -38,12 +41,12 @@ def overview_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         logs = 0
     charts = height - table - logs
     events = charts - CHARTS_FULL if charts >= CHARTS_FULL + EVENTS_MIN else 0
-    parts = (
+    sections = (
         (table_of_nodes, table),
         (log_rows, logs),
         (chart_rows, charts - events),
         (event_rows, events),
     )
     return tuple(
-        row for draw, rows in parts if rows for row in draw(picture, view, Size(width, rows))
+        row for draw, rows in sections if rows for row in draw(picture, view, Size(width, rows))
     )

@@ -44,8 +44,13 @@ def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord
     """Leave out the routine messages that ended too long ago to be drawn. Under load they are most."""
     since_us = now_us - RECENT_US
     older = records[:-LAST_KEPT]
-    kept = [r for r in older if r.receiver and (not r.family or (r.ended_us or now_us) > since_us)]
-    return [*kept, *records[-LAST_KEPT:]]
+
+    def is_worth_keeping(record: MessageRecord) -> bool:
+        is_routine = bool(record.family)
+        is_recent = (record.ended_us or now_us) > since_us
+        return bool(record.receiver) and (is_recent or not is_routine)
+
+    return [*filter(is_worth_keeping, older), *records[-LAST_KEPT:]]
 
 
 def are_fast(records: Sequence[MessageRecord]) -> bool:
@@ -56,10 +61,15 @@ def are_fast(records: Sequence[MessageRecord]) -> bool:
 
 def thinned(flights: Sequence[Flight]) -> list[Flight]:
     """If the messages would hide each other, keep the newest important one between each two nodes."""
-    if sum(not token(f.record)[1] and f.record.fate != "held" for f in flights) <= WORDS_MAX:
+    moving = (flight.record for flight in flights if flight.record.fate != "held")
+    drawn_as_words = sum(not meaning for _, meaning in map(token, moving))
+    if drawn_as_words <= WORDS_MAX:
         return list(flights)
     ranked = sorted(flights, key=lambda flight: (_rank(flight.record), flight.record.at_us))
-    return list({frozenset((f.record.sender, f.record.receiver)): f for f in ranked}.values())
+    last_by_pair = {
+        frozenset((flight.record.sender, flight.record.receiver)): flight for flight in ranked
+    }
+    return list(last_by_pair.values())
 
 
 def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
@@ -79,16 +89,20 @@ def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
         elif record.receiver and 0 <= share < 1:
             flights.append(_flight(record, share))
     # Messages pile up before a frozen node and behind a hold. One of each kind stands for the pile.
-    piles = {(f.record.sender, f.record.receiver, f.record.kind, f.share): f for f in flights}
+    piles = {
+        (flight.record.sender, flight.record.receiver, flight.record.kind, flight.share): flight
+        for flight in flights
+    }
     return sorted(piles.values(), key=lambda flight: -_rank(flight.record))
 
 
 def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
     """Return at most one message of the last second for each link."""
-    turn, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
+    phase, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
+    shows_replies = phase == 1  # requests and replies alternate
     recent = [r for r in records if r.receiver and 0 <= now_us - r.at_us <= RECENT_US]
     counts = Counter(record.kind for record in recent)  # of a program's own kinds, rare ones matter
-    due = [record for record in recent if names_reply(record.kind) == turn] or recent
+    due = [record for record in recent if names_reply(record.kind) == shows_replies] or recent
     due.sort(key=lambda record: (_rank(record), -counts[record.kind]))
     chosen = {(record.sender, record.receiver): record for record in due}
     ranked = sorted(chosen.values(), key=_rank, reverse=True)
@@ -96,15 +110,19 @@ def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
 
 
 def _flight(record: MessageRecord, share: float) -> Flight:
+    """Place a message on its link. One that was dropped or lost gets no further than `DROPPED_AT`."""
     return Flight(record, min(share, DROPPED_AT) if record.failed else share)
 
 
 def _rank(record: MessageRecord) -> int:
-    return 0 if record.family == HEARTBEATS else 1 if record.family else 2
+    """Return a message's importance: heartbeats have the lowest, then other routine messages, then rare ones."""
+    if record.family == HEARTBEATS:
+        return 0
+    return 1 if record.family else 2
 
 
 def token(record: MessageRecord) -> tuple[Span, str]:
-    """Return what stands for a message, and its meaning if it is no word."""
+    """Return the sign or word that is drawn for a message, and the sign's meaning for the legend (empty for a word)."""
     if record.family == HEARTBEATS:
         return (
             (("•", "good"), "reply") if names_reply(record.kind) else (("●", "good"), "heartbeat")

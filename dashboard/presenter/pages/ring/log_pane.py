@@ -38,17 +38,24 @@ def places(frame: ClusterFrame, view: View, height: int) -> tuple[Sequence[NodeF
 def log_rows(
     seen: Sequence[cells.Seen], rows: int, width: int, *, has_roles: bool, has_timers: bool
 ) -> list[Row]:
-    """Return the indexes, and `rows` for each node. The flags ask for what the ring does not show."""
-    titles = (rows >= TITLED_FROM) + (rows >= TWO_TITLES_FROM)
-    logs = [_log(one) for one in seen]
+    """Return the row of indexes, and then `rows` rows for each node's label and log.
+
+    `has_roles` and `has_timers` add to the labels what the ring has no room to show.
+    """
+    titles = 0  # the rows above each node's boxes
+    if rows >= TITLED_FROM:
+        titles = 2 if rows >= TWO_TITLES_FROM else 1
+    logs = [_log(node) for node in seen]
     is_titled = bool(titles)
     is_wordy = bool(titles) or width >= WIDE_FROM
     labels = [
-        _label(one, has_role=has_roles or is_titled, is_wordy=is_wordy, has_timer=has_timers)
-        for one in seen
+        _label(node, has_role=has_roles or is_titled, is_wordy=is_wordy, has_timer=has_timers)
+        for node in seen
     ]
     if is_titled:
-        labels = [_title(one, x, titles, width) for one, x in zip(seen, labels, strict=True)]
+        labels = [
+            _title(node, label, titles, width) for node, label in zip(seen, labels, strict=True)
+        ]
     elif rows == 1:
         labels = [[(*name, *state) if is_wordy or has_roles else name] for name, state in labels]
     left = 0 if is_titled else max(width_of(row) for label in labels for row in label)
@@ -78,13 +85,14 @@ def _title(seen: cells.Seen, label: Sequence[Row], rows: int, width: int) -> lis
 
 
 def _log(seen: cells.Seen) -> Log | None:
+    """Return a node's log as the viewer may see it; None if the node has reported no log."""
     view = seen.view
     if seen.state is None or not seen.part.knows("commit"):
         return None
     state = replace(seen.state, contents=()) if view.hides_contents else seen.state
     is_old = not (seen.part.fresh and seen.part.group(view.group))
     is_old = is_old or is_outdated(seen.frame, seen.part, state)
-    return Log(state, is_old, not view.hides("term"), not view.hides("commit"))
+    return Log(state, is_old, has_terms=not view.hides("term"), has_commit=not view.hides("commit"))
 
 
 def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool) -> list[Row]:

@@ -24,6 +24,8 @@ CONTENT_CELLS: Final = (25, 12, 8, 5)
 NEWEST_WANTED: Final = 3
 BOX_ROWS_MAX: Final = 4
 _LEFT_OUT: Final = "… "
+_BOX_MARGIN_CELLS: Final = 3
+"""The two sides of a box, and the place for the commit mark behind it."""
 
 
 class Log(NamedTuple):
@@ -61,7 +63,9 @@ class Grid(NamedTuple):
     @property
     def width(self) -> int:
         """The cells of the longest log, with a place for the commit mark on both sides of each box."""
-        return 1 + sum(n + 3 + len(_LEFT_OUT) * self.skips(at) for at, n in self.cells.items())
+        boxes = sum(inside + _BOX_MARGIN_CELLS for inside in self.cells.values())
+        gaps = sum(map(self.skips, self.cells))
+        return 1 + boxes + gaps * len(_LEFT_OUT)
 
 
 def grid_for(logs: Sequence[Log], width: int, rows: int) -> Grid:
@@ -82,13 +86,21 @@ def grid_for(logs: Sequence[Log], width: int, rows: int) -> Grid:
     return padded if rows > 2 and padded.width <= width else grid
 
 
-def _filled(logs: Sequence[Log], indexes: Iterable[int], width: int, rows: int, most: int) -> Grid:
+def _filled(
+    logs: Sequence[Log], indexes: Iterable[int], width: int, rows: int, content_max: int
+) -> Grid:
+    """Take entries in the order of `indexes` until `width` is full. Contents get at most `content_max` cells."""
     cells: dict[int, int] = {}
     for index in (index for index in indexes if index not in cells):
-        having = [log for log in logs if index <= log.state.last]
-        term = max((len(str(log.term(index) or 0)) for log in having), default=1)
-        content = min(most, max((widths.cells(log.content(index)) for log in having), default=0))
-        inside = max(term + 4, content) if rows > 1 else term + bool(content) + content
+        with_entry = [log for log in logs if index <= log.state.last]
+        term_width = max((len(str(log.term(index) or 0)) for log in with_entry), default=1)
+        content_width = min(
+            content_max, max((widths.cells(log.content(index)) for log in with_entry), default=0)
+        )
+        if rows > 1:
+            inside = max(term_width + 4, content_width)
+        else:
+            inside = term_width + 1 + content_width if content_width else term_width
         more = cells | {index: max(inside, len(count(index)) - 2)}
         if Grid(more, rows).width > width:
             break
@@ -98,11 +110,12 @@ def _filled(logs: Sequence[Log], indexes: Iterable[int], width: int, rows: int, 
 
 def index_row(grid: Grid) -> Row:
     """Return the indexes, each above its boxes."""
-    labels = (
-        " " * (1 + len(_LEFT_OUT) * grid.skips(index)) + count(index).center(cells + 2)
-        for index, cells in grid.cells.items()
-    )
-    return (("".join(labels), "strong"),)
+    text = ""
+    for index, cells in grid.cells.items():
+        if grid.skips(index):
+            text += " " * len(_LEFT_OUT)
+        text += " " + count(index).center(cells + 2)
+    return ((text, "strong"),)
 
 
 def box_rows(log: Log, grid: Grid) -> list[Row]:
@@ -112,7 +125,8 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
     shown = [index for index in grid.cells if index <= state.last]
 
     def words(text: str) -> list[Row]:
-        return [((text if at == middle else " " * len(text), "dim"),) for at in range(grid.rows)]
+        """Return a text in the middle row of a box's height."""
+        return [((text if y == middle else " " * len(text), "dim"),) for y in range(grid.rows)]
 
     if not shown:
         return words(f" ends at {count(state.last)}" if state.last else " empty log")
@@ -128,12 +142,15 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
 
 
 def _box(log: Log, index: int, grid: Grid) -> list[Row]:
+    """Draw one entry with its term and content. It has a solid border once it is committed, and a dashed one before."""
     cells = grid.cells[index]
     term = log.term(index)
     content = log.content(index)
     number = UNKNOWN if term is None else str(term)
     is_committed = index <= log.state.commit or not log.has_commit
-    edge = "dim" if log.is_old else "bar" if term is None else term_style(term)
+    edge = "bar" if term is None else term_style(term)
+    if log.is_old:
+        edge = "dim"
     fill = f"{edge} block" if is_committed and not log.is_old else edge
     if not log.has_terms:
         number = ""
@@ -163,17 +180,19 @@ def _box(log: Log, index: int, grid: Grid) -> list[Row]:
 
 
 def _shortened(content: str, cells: int) -> str:
-    """Cut the key of a put before its value, which usually tells the entries apart. A mere size goes first."""
+    """Shorten an entry's content, such as "key←value", to `cells`.
+
+    The key is cut first, because the value usually tells entries apart. A value that is only a
+    size, such as "(100 B)", is dropped before that.
+    """
     key, arrow, value = content.partition("←")
-    if widths.cells(content) > cells and re.fullmatch(r"\(\d+ B\)", value):
+    if not arrow:
+        return clip(content, cells)
+    is_too_long = widths.cells(content) > cells
+    if is_too_long and re.fullmatch(r"\(\d+ B\)", value):
         value = "…"
-    if (
-        arrow
-        and widths.cells(content) > cells
-        and 0 < cells - widths.cells(value) + 1 < 4
-        and value != "…"
-    ):
+    beside_value = cells - widths.cells(value)
+    if is_too_long and 0 <= beside_value < 3 and value != "…":  # no room for a key and the arrow
         return clip(value, cells)
-    if arrow:
-        content = clip(key, max(2, cells // 3, cells - 1 - widths.cells(value))) + arrow + value
-    return clip(content, cells)
+    key_width = max(2, cells // 3, beside_value - len(arrow))
+    return clip(clip(key, key_width) + arrow + value, cells)

@@ -21,7 +21,7 @@ from dashboard.presenter.view import Picture, Size, View
 
 NAMES_MAX: Final = 4
 PANE_ROWS: Final = 6
-_DEEDS: Final = ("discard", "read", "answer")
+_NODE_STEPS: Final = ("discard", "read", "answer")
 """What a node does that the picture does not show."""
 RECORDS_MAX: Final = 200
 ARROWS: Final[dict[str, Span]] = {
@@ -41,7 +41,7 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
     assert frame is not None
     rows: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
     has_all = wants_traffic(frame) or frame.kind.names_messages or bool(view.messages.only)
-    records = _told(frame, view, traffic.records, has_all=has_all)
+    records = _records_to_list(frame, view, traffic.records, has_all=has_all)
     if size.height >= PANE_ROWS:
         left = size.width * 9 // 20
         height = size.height - len(rows)
@@ -57,17 +57,22 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
     if view.slide is None and faults and not (has_all and size.height - len(rows) < 2):
         rows.append(tuple(fault_spans(faults, size.width)))
     if has_all and (room := size.height - len(rows)) > 0:
-        for_events = view.slide is None and not rows and room > 1
-        rows += message_rows(records, Size(size.width, room - for_events))
+        if view.slide is None and not rows and room > 1:
+            room -= 1  # keep a row for the events
+        rows += message_rows(records, Size(size.width, room))
     if (room := size.height - len(rows)) > 0 and (view.slide is None or not has_all):
         rows += newest_event_rows(picture, view, Size(size.width, room))[0]
     return rows[: size.height]
 
 
-def _told(
+def _records_to_list(
     frame: ClusterFrame, view: View, records: Sequence[MessageRecord], *, has_all: bool
 ) -> list[MessageRecord]:
-    """Return the records that are worth words, newest first. Of a filter's, the rare ones come first."""
+    """Choose the records to list, newest first. With a filter, rare messages come before routine ones.
+
+    Without a filter, heartbeats are left out, and unless `has_all` is set, so are other routine
+    messages.
+    """
     found = [r for r in records[-RECORDS_MAX:] if r.sequence > 0 and r.kind != GAP]
     if view.messages.only:
         states = (part.last_group(view.group) for part in frame.nodes)
@@ -77,8 +82,8 @@ def _told(
         found = [r for r in found if r.fate == "held" or (r.ended_us or r.at_us) >= since_us]
         return sorted(found, key=lambda record: (bool(record.family), -record.at_us))
     found = [r for r in found if r.family != HEARTBEATS and (has_all or not r.family)]
-    told = [record for record in reversed(found) if record.receiver or record.kind in _DEEDS]
-    return [record for record in told if record.fate == "held"] or told
+    listed = [record for record in reversed(found) if record.receiver or record.kind in _NODE_STEPS]
+    return [record for record in listed if record.fate == "held"] or listed
 
 
 def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
@@ -89,18 +94,24 @@ def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
             same.append(record)
         elif len(groups) < size.height:
             groups.append([record])
-    held = sum(r.fate == "held" for r in records) - sum(r.fate == "held" for g in groups for r in g)
+    held_total = sum(record.fate == "held" for record in records)
+    held_shown = sum(record.fate == "held" for group in groups for record in group)
+    held = held_total - held_shown
     rows: list[Row] = []
     for same in sorted(groups, key=lambda group: group[0].at_us):
         more = [(f" (+{held} held)", "dim")] if held and not rows else []
         room = size.width - width_of(more)
-        forms = [((f" {_names(r.sender for r in same)} ", "strong"), *x) for x in _forms(same)]
+        forms = [
+            ((f" {_names(r.sender for r in same)} ", "strong"), *wording)
+            for wording in _forms(same)
+        ]
         form = next((form for form in forms if width_of(form) <= room), fit(forms[-1], room))
         rows.append((*form, *more))
     return rows
 
 
 def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
+    """Tell whether a record can share a row with a group: they say the same, and have a common sender or receiver."""
     first = group[0]
     records = (*group, record)
     if (first.kind, first.words, first.fate) != (record.kind, record.words, record.fate):
@@ -111,6 +122,7 @@ def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
 
 
 def _names(names: Iterable[str]) -> str:
+    """List a few names, as in "n2,n10", or count many: "7 nodes"."""
     found = sorted(set(names), key=lambda name: (len(name), name))
     return ",".join(found) if len(found) <= NAMES_MAX else f"{len(found)} nodes"
 
@@ -138,7 +150,7 @@ def _forms(same: Sequence[MessageRecord]) -> list[Row]:
 
 
 def _gist(record: MessageRecord) -> str:
-    """Return the part of a summary that the boxes beside it do not show."""
+    """Summarize a message in a few words, such as "index 4-6" or "term 3". The logs beside it show the rest."""
     fields = record.fields
     if "prev_index" in fields:
         first, last = fields["prev_index"] + 1, fields["prev_index"] + fields["entries"]

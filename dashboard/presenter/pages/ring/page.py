@@ -29,6 +29,9 @@ BOTH_FROM: Final = 64
 RING_WIDTH_MAX: Final = 76
 PANES_FROM: Final = Size(100, 28)
 LEGEND_ROWS: Final = 2
+_LEGEND_FROM: Final = 8
+_NEWS_FROM: Final = 14
+"""The heights of the page from which it has a legend, and news."""
 WORDS_ROWS: Final = 4
 """Without panes, the legend, the news and a notice share so many rows. So a notice does not move the picture."""
 _FOR_BEGINNERS: Final = {
@@ -62,17 +65,19 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
         panes.append(drawing)
     meanings = [*_votes(seen.values()), *_spelled(links), *_role_meanings(seen.values())]
     if plan.logs_width:
-        parts, each = places(frame, view, height)
-        shown = [seen[part.node] for part in parts]
+        nodes, rows_per_node = places(frame, view, height)
+        shown = [seen[part.node] for part in nodes]
         logs = log_rows(
             shown,
-            each,
+            rows_per_node,
             plan.logs_width,
             has_roles=_card_rows(plan, frame) < 2,
             has_timers=plan.seats is None and cells.is_slow(frame),
         )
         panes.append([*logs, *[fit((), plan.logs_width)] * height][:height])
-        meanings += _log_meanings(shown, has_short_votes=each <= 2 and plan.logs_width < WIDE_FROM)
+        meanings += _log_meanings(
+            shown, has_short_votes=rows_per_node <= 2 and plan.logs_width < WIDE_FROM
+        )
     meanings += _spelled(_ring_signs(frame, view, plan, traffic))
     below = size.height - height
     pace = _pace(frame, view, flights, traffic)
@@ -90,45 +95,51 @@ def node_at(frame: ClusterFrame, view: View, size: Size, x: int, y: int) -> int 
     if (plan := _plan(frame, view, size)) is None:
         return None
     if x >= plan.ring.width:
-        parts, each = places(frame, view, plan.ring.height)
-        return parts[(y - 1) // each].node if 0 < y <= each * len(parts) else None
+        nodes, rows_per_node = places(frame, view, plan.ring.height)
+        return nodes[(y - 1) // rows_per_node].node if 0 < y <= rows_per_node * len(nodes) else None
     areas = plan.seats.areas.items() if plan.seats else ()
     return next((node for node, area in areas if node != CLIENT and area.has(x, y)), None)
 
 
 def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
     """Divide the page; None if neither the ring nor the logs fit."""
-    told = 0 if view.slide else len(caption_rows(view, size.width))
-    has_panes = size.width >= PANES_FROM.width and size.height + told >= PANES_FROM.height
+    caption_height = 0 if view.slide else len(caption_rows(view, size.width))
+    full_height = size.height + caption_height  # a notice must not change the layout
+    has_panes = size.width >= PANES_FROM.width and full_height >= PANES_FROM.height
     below = LEGEND_ROWS + PANE_ROWS if has_panes and not view.large else WORDS_ROWS
-    if view.is_for_beginners or size.height + told < 14:
-        below = LEGEND_ROWS if size.height + told >= 8 else 0
-    below = max(0, below - told)
+    if view.is_for_beginners or full_height < _NEWS_FROM:
+        below = LEGEND_ROWS if full_height >= _LEGEND_FROM else 0
+    below = max(0, below - caption_height)
     if view.large:  # every log gets its row
         below = max(min(below, 1), min(below, size.height - 1 - len(frame.nodes)))
     height = size.height - below
     with_logs = has_logs(frame, view) and size.height > 2
     if not with_logs or (size.width < BOTH_FROM and not view.large):
         ring = Size(size.width, height)
+    elif size.width < BOTH_FROM:
+        ring = Size(0, height)
     else:
-        ring = Size(min(RING_WIDTH_MAX, size.width * 19 // 40) * (size.width >= BOTH_FROM), height)
+        ring = Size(min(RING_WIDTH_MAX, size.width * 19 // 40), height)  # just under half
     plan = _Plan(ring, seats_of(frame, ring), size.width - ring.width)
     # Tiny cards have no roles. Beside them and the roles, a narrow large view would have no room for entries.
-    least = 2 if view.large and with_logs and size.width < PANES_FROM.width else 1
-    if _card_rows(plan, frame) >= least:
+    card_rows_min = 2 if view.large and with_logs and size.width < PANES_FROM.width else 1
+    if _card_rows(plan, frame) >= card_rows_min:
         return plan
     return _Plan(Size(0, height), None, size.width) if with_logs else None
 
 
 def _card_rows(plan: _Plan, frame: ClusterFrame) -> int:
+    """Return the height of the box that the ring draws for each node; 0 without a ring."""
     return plan.seats.areas[frame.nodes[0].node].height if plan.seats else 0
 
 
 def _flights(frame: ClusterFrame, traffic: Traffic, now_ms: int) -> flying.Flights:
+    """Place the messages on the ring: by their real times in a slow cluster, and else as a sample."""
     records = traffic.records
     is_slowed = bool(frame.held()) or bool(frame.knobs and frame.knobs.slow)
     is_slow = is_slowed or (cells.is_slow(frame) and not flying.are_fast(records))
-    found = (flying.in_real_time if is_slow else flying.sampled)(records, now_ms * 1_000)
+    place = flying.in_real_time if is_slow else flying.sampled
+    found = place(records, now_ms * 1_000)
     return flying.Flights(flying.thinned(found), is_sample=not is_slow)
 
 
@@ -136,12 +147,18 @@ def _flights(frame: ClusterFrame, traffic: Traffic, now_ms: int) -> flying.Fligh
 
 
 def _legend_rows(view: View, below: int) -> int:
-    """The news get the second row if a notice has taken theirs, or if a slide is about messages."""
+    """Return how many of the rows `below` the picture the legend gets.
+
+    It leaves a row to the news if a notice has taken theirs, or if a slide is about messages.
+    """
     needs_room = below < WORDS_ROWS if view.slide is None else bool(view.messages.only)
-    return min(below, LEGEND_ROWS - (needs_room and not view.is_for_beginners))
+    if needs_room and not view.is_for_beginners:
+        return min(below, LEGEND_ROWS - 1)
+    return min(below, LEGEND_ROWS)
 
 
 def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Traffic) -> str:
+    """Say at which speed messages are shown, such as "slow motion"."""
     if frame.kind.lacks("messages"):
         return f"{frame.kind.words.nodes}'s messages are not shown"
     if frame.held():
@@ -154,24 +171,27 @@ def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Tra
 
 
 def _votes(seen: Iterable[cells.Seen]) -> list[Row]:
-    """Tell in whole words how far the best candidate has come. Its card has only the numbers."""
-    candidates = [one for one in seen if votes_note(one.reading) and not one.view.hides("vote")]
+    """Return a legend item about the candidate with the most votes; empty without a candidate."""
+    candidates = [node for node in seen if votes_note(node.reading) and not node.view.hides("vote")]
     if not candidates:
         return []
-    best = max(candidates, key=lambda one: len(one.state.votes) if one.state else 0)
+    best = max(candidates, key=lambda node: len(node.state.votes) if node.state else 0)
     return [((f"{cells.name(best)[0]}: {votes_note(best.reading)}", "candidate"),)]
 
 
 def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:
-    standings = [standing_of(one) for one in seen]
+    """Return a legend item for each unusual state that some node is in, such as "FROZEN"."""
+    standings = [standing_of(node) for node in seen]
     found: list[Row] = []
     for word, meaning in MEANINGS.items():
-        for standing in [x for x in standings if x.word.startswith(word)][:1]:
+        matching = (standing for standing in standings if standing.word.startswith(word))
+        if (standing := next(matching, None)) is not None:
             found.append(((standing.note or word, standing.style), (f": {meaning}", "dim")))
     return found
 
 
 def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row]:
+    """Return the legend items that explain the drawn logs."""
     frame = shown[0].frame
     view = shown[0].view
     found: list[Row] = []
@@ -179,7 +199,7 @@ def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row
         found.append(((f"{len(shown)} of {len(frame.nodes)} logs shown: j k", "dim"),))
     if not view.hides("commit"):
         found.append((("┃", "commit"), (" committed up to here", "dim")))
-    if old := [cells.name(one)[0] for one in shown if one.state and not one.part.fresh]:
+    if old := [cells.name(node)[0] for node in shown if node.state and not node.part.fresh]:
         found.append(((f"{','.join(old)}: last known log", "dim"),))
     if has_short_votes and not view.hides("vote"):
         found.append((("✓n1", "text"), (" its vote", "dim")))
@@ -190,6 +210,7 @@ def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row
 
 
 def _ring_signs(frame: ClusterFrame, view: View, plan: _Plan, traffic: Traffic) -> Legend:
+    """Return the signs of the election timer and of the recent messages, by their meanings."""
     signs: Legend = {}
     if plan.seats is None:
         return signs
@@ -206,6 +227,7 @@ def _ring_signs(frame: ClusterFrame, view: View, plan: _Plan, traffic: Traffic) 
 
 
 def _spelled(signs: Mapping[str, tuple[str, str]]) -> list[Row]:
+    """Turn signs and their meanings into legend items."""
     return [(sign, (f" {meaning}", "dim")) for meaning, sign in signs.items()]
 
 

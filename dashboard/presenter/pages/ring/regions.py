@@ -22,13 +22,14 @@ def grounds(frame: ClusterFrame, nodes: tuple[int, ...], size: Size) -> Backdrop
     hardware = frame.hardware
     regions = hardware.by_region(nodes)
     borders = sum(
-        hardware.region(x) != hardware.region(nodes[at - 1]) for at, x in enumerate(nodes)
+        hardware.region(node) != hardware.region(nodes[index - 1])
+        for index, node in enumerate(nodes)
     )
     if len(regions) < 2 or borders > len(regions):
         return None
     sides = (
-        Side(own, f"region{at % _GROUNDS}", (name, short_region(name)))
-        for at, (name, own) in enumerate(regions.items())
+        Side(members, f"region{index % _GROUNDS}", (name, short_region(name)))
+        for index, (name, members) in enumerate(regions.items())
     )
     return backdrop(nodes, size, tuple(sides), None)
 
@@ -39,11 +40,13 @@ def draw_distances(
     """Label the shortest link between each two regions. Return the legend, which has those without room."""
     regions = frame.hardware.by_region(part.node for part in frame.nodes)
     legend: dict[str, Span] = {"emulated round trip": ("ms", "mark")} if len(regions) > 1 else {}
-    for (one, other), time in distances(frame.hardware).items():
-        links = list(product(regions.get(one, ()), regions.get(other, ())))
+    for (region, other_region), time in distances(frame.hardware).items():
+        links = list(product(regions.get(region, ()), regions.get(other_region, ())))
         if len(regions) > LABELLED_MAX and not any(leader in link for link in links):
             continue
         paths = sorted((seats.paths[link] for link in links), key=len)
         if not sketch.label((path[len(path) // 2] for path in paths), ((time, "mark"),)):
-            legend[f"{short_region(one)}:{short_region(other)}"] = time, "mark"
-    return legend | {frame.names.join(own, " "): (name, "strong") for name, own in regions.items()}
+            legend[f"{short_region(region)}:{short_region(other_region)}"] = time, "mark"
+    return legend | {
+        frame.names.join(members, " "): (name, "strong") for name, members in regions.items()
+    }

@@ -52,13 +52,13 @@ def ring_rows(
     frame = first.frame
     view = first.view
     sketch, sides, legend = _divide(frame, view, seats, size)
-    for node, one in seen.items():
+    for node, node_seen in seen.items():
         area = seats.areas[node]
-        for y, row in enumerate(_card(one, area), area.y):
+        for y, row in enumerate(_card(node_seen, area), area.y):
             sketch.write(area.x, y, row)
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
-    for node, one in seen.items():
-        _draw_note(sketch, one, seats.areas[node], size)
+    for node, node_seen in seen.items():
+        _draw_note(sketch, node_seen, seats.areas[node], size)
     legend |= _draw_links(sketch, seats, frame, view, sides)
     replies = _draw_client(sketch, seats, frame)
     if frame.emulation is not None:
@@ -68,14 +68,21 @@ def ring_rows(
 
 
 def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
-    """Seat the nodes by region and name, but each side of a partition together. If faults leave a cycle of links, along it."""
+    """Place the nodes around the ring; None if they do not fit.
+
+    They are ordered by region and name, but each side of a partition stays together. If the uncut
+    links form a single cycle, the nodes follow that cycle.
+    """
     nodes = [part.node for part in listed(frame)]
     cut = frame.cut_links()
     if frame.emulation and (regions := frame.hardware.by_region(nodes)):
-        nodes = [node for own in regions.values() for node in own]
+        nodes = [node for members in regions.values() for node in members]
     if len(sides := divided(nodes, cut)) > 1:
         return seats_for(seated(nodes, sides), room)
-    linked = {a: [b for b in nodes if b != a and not {(a, b), (b, a)} <= cut] for a in nodes}
+    linked = {
+        node: [peer for peer in nodes if peer != node and not {(node, peer), (peer, node)} <= cut]
+        for node in nodes
+    }
     cycle = nodes[:1]
     if all(len(peers) == 2 for peers in linked.values()):
         while later := [peer for peer in linked[cycle[-1]] if peer not in cycle]:
@@ -94,10 +101,16 @@ def _divide(
     cut = frame.cut_links()
     if len(groups := divided(nodes, cut)) == 1:
         return Sketch(size, grounds(frame, nodes, size) if frame.emulation else None), groups, {}
-    sides = tuple(_side(frame, view, group, at) for at, group in enumerate(groups))
-    one_way = frozenset((b, a) for a, b in cut if (b, a) not in cut and {a, b} <= {*nodes})
+    sides = tuple(_side(frame, view, group, index) for index, group in enumerate(groups))
+    one_way = frozenset(
+        (target, source)
+        for source, target in cut
+        if (target, source) not in cut and {source, target} <= {*nodes}
+    )
     words = " │ ".join(frame.names.join(sorted(group), " ") for group in groups)
-    is_open = any((a in group) != (b in group) for a, b in one_way for group in groups)
+    is_open = any(
+        (source in group) != (target in group) for source, target in one_way for group in groups
+    )
     legend = {f"cut: {words}" if len(words) < 50 else "cut": ONE_WAY_WALL if is_open else WALL}
     return Sketch(size, backdrop(nodes, size, sides, one_way)), groups, legend
 
@@ -107,7 +120,7 @@ def _side(frame: ClusterFrame, view: View, nodes: tuple[int, ...], number: int) 
     if (
         not has_roles(frame)
         or not is_plain(frame)
-        or not all(x.needs_majority for x in frame.parts)
+        or not all(system_part.needs_majority for system_part in frame.parts)
     ):
         return Side(nodes, "minority" if number % 2 else "majority")
     running = {node for node in nodes if frame.node(node).fresh}
@@ -139,21 +152,27 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     if area.height < 3:
         style = badge or f"{standing.style} selected"
         text = f"{cursor}{name}"
-        text += standing.sign if area.height == 1 else ""
-        text += f" t{term}" if term and len(text + term) + 3 <= area.width else ""
+        if area.height == 1:
+            text += standing.sign
+        if term and len(text + term) + 3 <= area.width:
+            text += f" t{term}"
         first = spread([(text, style)], [(timer_level(seen), "bar selected")], area.width, style)
         if seen.frame.emulation and len(text) + 2 > area.width:  # the name matters more
             first = fit([(text, style)], area.width, style)
         return [first, fit([(standing.title, style)], area.width, style)][: area.height]
     leads = seen.state is not None and seen.state.role == "leader" and not seen.view.hides("leader")
-    signs = "╭╮╰╯╌╎" if not seen.part.fresh else "╔╗╚╝═║" if leads else "╭╮╰╯─│"
+    signs = "╔╗╚╝═║" if leads else "╭╮╰╯─│"
+    if not seen.part.fresh:
+        signs = "╭╮╰╯╌╎"
     edge = "dim" if standing.style == "follower" else standing.style
     inner = area.width - 2
     *corners, flat, side = ((sign, edge) for sign in signs)
     title: Row = (cursor, "cursor"), (f"{name} ", "strong")
-    right = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
-    title += (flat,) * (inner - width_of(title) - len(right) * bool(term))
-    title += ((right * bool(term), cells.term(seen)[1]),)
+    term_label = ""
+    if term:
+        term_label = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
+    title += (flat,) * (inner - width_of(title) - len(term_label))
+    title += ((term_label, cells.term(seen)[1]),)
     body = [(standing.title, badge or standing.style)]
     commit = ""
     if seen.state is not None and not seen.view.is_for_beginners:
@@ -162,13 +181,16 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
-        *((side, *fit([(t.center(inner), s)], inner), side) for t, s in body[: area.height - 2]),
+        *(
+            (side, *fit([(text.center(inner), style)], inner), side)
+            for text, style in body[: area.height - 2]
+        ),
         (corners[2], *_timer(seen, inner, flat), corners[3]),
     ]
 
 
 def _draw_note(sketch: Sketch, seen: cells.Seen, area: Area, size: Size) -> None:
-    """Attach the note of a role to a card that has no row for it. Tiny cards have no roles either."""
+    """Write a role's note, such as "cut off", below or above a node's box if the box has no row for it."""
     if (note := standing_of(seen).note) and 1 < area.height < 4:
         for corner, y in (("╰", area.y + area.height), ("╭", area.y - 1)):
             place = Area(area.x, y, area.width, 1).centre
@@ -183,6 +205,7 @@ def timer_level(seen: cells.Seen) -> str:
 
 
 def _timer_share(seen: cells.Seen) -> float | None:
+    """Return the remaining fraction of a node's election timer; None if it does not run or a lesson hides it."""
     return None if seen.view.hides("timer") else seen.part.timer_share(seen.view.group)
 
 
@@ -226,7 +249,9 @@ def _draw_links(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View, sides: Sequence[Collection[int]]
 ) -> Legend:
     """Draw the links between the processes that exist. The wall stands for those that are cut between sides."""
-    signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
+    signs = {
+        link: fault.sign for fault in frame.faults if fault.action != HOLD for link in fault.links
+    }
     cut = frame.cut_links()
     leader = frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
@@ -237,12 +262,12 @@ def _draw_links(
     lines["frame"] += spoke
     legend: Legend = {}
     broken: list[Sequence[Dot]] = []
-    for (at, a), (to, b) in combinations(enumerate(alive), 2):
-        path = seats.paths[a, b]
-        ways = [link for link in ((a, b), (b, a)) if link not in cut]
-        sign = signs.get((a, b)) or signs.get((b, a))
+    for (first_seat, node), (second_seat, peer) in combinations(enumerate(alive), 2):
+        path = seats.paths[node, peer]
+        ways = [link for link in ((node, peer), (peer, node)) if link not in cut]
+        sign = signs.get((node, peer)) or signs.get((peer, node))
         if not ways:
-            broken += [path for side in sides if a in side and b in side]
+            broken += [path for side in sides if node in side and peer in side]
         elif len(ways) == 1:
             legend["one way only"] = ("►", "alarm")
             path = seats.paths[ways[0]]
@@ -253,10 +278,10 @@ def _draw_links(
             len(alive) <= MESH_MAX
             or cut
             or sign
-            or leader in (a, b)
-            or to - at in (1, len(alive) - 1)
+            or leader in (node, peer)
+            or second_seat - first_seat in (1, len(alive) - 1)
         ):
-            lines["spark" if cut or leader in (a, b) else "frame"] += path
+            lines["spark" if cut or leader in (node, peer) else "frame"] += path
             if sign:
                 sketch.label(_near(path, 0.5), ((sign, "event"),))
     if len(broken) > CROSSES_MAX:
@@ -274,6 +299,7 @@ def _draw_links(
 def _draw_flights(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight], *, is_sample: bool
 ) -> None:
+    """Draw each message at its place on its link, with a short trail of dots behind it."""
     numbers = {frame.names(part.node): part.node for part in frame.nodes}
     # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
     dead = {part.node for part in frame.nodes if not part.fresh}
@@ -281,18 +307,20 @@ def _draw_flights(
     closed = cut | {link for link in seats.paths if dead.intersection(link)}
 
     def seat(name: str) -> int:
+        """Return the seat of a sender or receiver; -1 if the ring has none for it."""
         is_client = name == followed_write.CLIENT or re.fullmatch(r"c\d+", name)
         return CLIENT if is_client else numbers.get(name, -1)
 
-    for record, flown in flights:
+    for record, progress in flights:
         link = seat(record.sender), seat(record.receiver)
         if link not in seats.paths or (is_sample and link in closed):
             continue
         if link[0] in dead and record.fate == "under way":  # it waits within its frozen sender
             continue
         path = seats.paths[link]
-        ((text, style), meaning) = token(record)
-        if record.failed and flown >= DROPPED_AT:
+        (sign, style), meaning = token(record)
+        text = sign
+        if record.failed and progress >= DROPPED_AT:
             text = "×"
             style = "cut"
         elif not meaning:
@@ -301,32 +329,34 @@ def _draw_flights(
         if record.fate == "held":
             text = f"‖{text}"
         offsets: Sequence[int] = BESIDE_DOTS
-        share = flown
-        if link in cut and record.fate != "delivered" and (own := sketch.before_wall(path)):
-            path = own
-            share = min(1, flown / DROPPED_AT)
+        share = progress
+        if link in cut and record.fate != "delivered" and (before_wall := sketch.before_wall(path)):
+            path = before_wall
+            share = min(1, progress / DROPPED_AT)
             offsets = (0,)
         beside = ((x, y + dy) for dy in offsets for x, y in _near(path, share))
         if not sketch.label(beside, ((text, style),)):
-            sketch.label(_near(path, share), ((token(record)[0][0][:1], style),))
+            sketch.label(_near(path, share), ((sign[:1], style),))
         if record.fate != "held" and not record.failed:
-            at = round(share * len(path))
-            sketch.dots(path[max(0, at - TAIL_DOTS) : at], "strong")
+            head = round(share * len(path))
+            sketch.dots(path[max(0, head - TAIL_DOTS) : head], "strong")
 
 
 def _near(path: Sequence[Dot], share: float) -> list[Dot]:
     """Return the dots around a point of a path, the nearest first."""
-    at = round(share * (len(path) - 1))
-    places = (at + side * step for step in range(16) for side in (-1, 1))
+    middle = round(share * (len(path) - 1))
+    places = (middle + side * step for step in range(16) for side in (-1, 1))
     return [path[place] for place in places if 0 <= place < len(path)]
 
 
 def _beside(places: Sequence[Dot], other: Sequence[Dot]) -> list[Dot]:
-    """Put the places on another line last, because a cross there would seem to cut that line."""
+    """Reorder candidate places so that those near the line `other` come last. A cross there would seem to cut that line."""
     taken = {(x + dx, y) for x, y in map(cell_of, other[::2]) for dx in range(-2, 3)}
     return sorted(places, key=lambda dot: cell_of(dot) in taken)
 
 
 def _arrow(path: Sequence[Dot], arrows: str = "→↘↓↙←↖↑↗") -> str:
-    angle = math.atan2(path[-1][1] - path[0][1], path[-1][0] - path[0][0])
+    """Return the arrow that points along a path. `arrows` go clockwise from the right."""
+    (start_x, start_y), (end_x, end_y) = path[0], path[-1]
+    angle = math.atan2(end_y - start_y, end_x - start_x)
     return arrows[round(angle / math.tau * len(arrows)) % len(arrows)]

@@ -29,20 +29,24 @@ class Seats(NamedTuple):
 @lru_cache(maxsize=8)
 def seats_for(nodes: tuple[int, ...], size: Size) -> Seats | None:
     """Place the nodes clockwise from the top; None if they do not fit."""
-    for card in CARDS[size.height < TALL_FROM :]:
+    for card in CARDS if size.height >= TALL_FROM else CARDS[1:]:
         if size.width < 2 * card.width + 4 or size.height < 3 * card.height:
             continue
         areas = _areas(nodes, size, card)
         gap = Size(3, 1) if card.height > 1 else Size(1, 0)
-        if all(_are_apart(a, b, gap) for a, b in combinations(areas.values(), 2)):
+        if all(_are_apart(area, other, gap) for area, other in combinations(areas.values(), 2)):
             return Seats(areas, _paths(areas))
     return None
 
 
 def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
-    """The client sits in the middle, unless links cross there. Then it takes the seat at the top."""
+    """Place boxes of the size `card` on an ellipse, and return each node's area and the client's.
+
+    The client is in the middle. With an even number of nodes, links cross there, so it takes the
+    top seat.
+    """
     seated = nodes if len(nodes) % 2 and len(nodes) > 1 else (CLIENT, *nodes)
-    angles = [math.tau * at / len(seated) for at in range(len(seated))]
+    angles = [math.tau * seat / len(seated) for seat in range(len(seated))]
     widest = max(0.5, *map(math.sin, angles))
     lowest = max(0.5, *(-math.cos(angle) for angle in angles))
     width = min(size.width - 2 - card.width, max(ASPECT * size.height, SEAT_COLUMNS * len(seated)))
@@ -53,21 +57,29 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
         x = (size.width - card.width) // 2 + round(right / widest * width / 2)
         return Area(x, top + round((down + 1) / (lowest + 1) * height), *card)
 
-    areas = {n: area(math.sin(a), -math.cos(a)) for n, a in zip(seated, angles, strict=True)}
+    areas = {
+        node: area(math.sin(angle), -math.cos(angle))
+        for node, angle in zip(seated, angles, strict=True)
+    }
     x, y = cell_of(areas.get(CLIENT, area(0, 0)).centre)
     return areas | {CLIENT: Area(x - 4, y, 9, 1)}
 
 
-def _are_apart(a: Area, b: Area, gap: Size) -> bool:
-    columns = max(a.x - b.x - b.width, b.x - a.x - a.width)
-    return columns >= gap.width or max(a.y - b.y - b.height, b.y - a.y - a.height) >= gap.height
+def _are_apart(first: Area, second: Area, gap: Size) -> bool:
+    """Tell whether two areas have at least `gap` between them, across or down."""
+    columns = max(first.x - second.x - second.width, second.x - first.x - first.width)
+    rows = max(first.y - second.y - second.height, second.y - first.y - first.height)
+    return columns >= gap.width or rows >= gap.height
 
 
 def _paths(areas: Mapping[int, Area]) -> dict[tuple[int, int], Sequence[Dot]]:
+    """Return the dots of the line between each two areas, in both directions, without those inside the areas."""
     paths: dict[tuple[int, int], Sequence[Dot]] = {}
-    for (one, a), (other, b) in combinations(areas.items(), 2):
-        whole = line(a.centre, b.centre)
-        dots = [dot for dot in whole if not (a.has(*cell_of(dot)) or b.has(*cell_of(dot)))] or whole
-        paths[one, other] = dots
-        paths[other, one] = dots[::-1]
+    for (node, area), (peer, peer_area) in combinations(areas.items(), 2):
+        whole = line(area.centre, peer_area.centre)
+        dots = [
+            dot for dot in whole if not (area.has(*cell_of(dot)) or peer_area.has(*cell_of(dot)))
+        ] or whole
+        paths[node, peer] = dots
+        paths[peer, node] = dots[::-1]
     return paths

@@ -37,8 +37,8 @@ def divided(nodes: Sequence[int], cut: Collection[Link]) -> list[tuple[int, ...]
     if not cut:
         return [tuple(nodes)]
     sides: list[set[int]] = []
-    for a in nodes:
-        side = {b for b in nodes if (a, b) not in cut and (b, a) not in cut}
+    for member in nodes:
+        side = {peer for peer in nodes if (member, peer) not in cut and (peer, member) not in cut}
         side = side.union(*(other for other in sides if other & side))
         sides = [*(other for other in sides if not other & side), side]
     return [tuple(node for node in nodes if node in side) for side in sorted(sides, key=min)]
@@ -46,8 +46,8 @@ def divided(nodes: Sequence[int], cut: Collection[Link]) -> list[tuple[int, ...]
 
 def seated(nodes: Sequence[int], sides: Sequence[tuple[int, ...]]) -> tuple[int, ...]:
     """Return an order around the ring in which each side sits together. Nodes move only if they must."""
-    home = {node: side for side in sides for node in side}
-    borders = sum(home[node] != home[nodes[at - 1]] for at, node in enumerate(nodes))
+    side_of = {node: side for side in sides for node in side}
+    borders = sum(side_of[node] != side_of[nodes[seat - 1]] for seat, node in enumerate(nodes))
     return tuple(nodes if borders <= len(sides) else (node for side in sides for node in side))
 
 
@@ -61,24 +61,29 @@ def backdrop(
     """
     seats = seats_for(nodes, size)
     assert seats is not None
-    owners = _owners(size, [[seats.areas[n] for n in nodes if n in side.nodes] for side in sides])
-    home = {node: at for at, side in enumerate(sides) for node in side.nodes}
-    passable = {frozenset((home[a], home[b])) for a, b in one_way or ()}
-    cells = [[(" ", sides[at].ground) for at in row] for row in owners[::2]]
+    owners = _owners(
+        size, [[seats.areas[node] for node in nodes if node in side.nodes] for side in sides]
+    )
+    side_of = {node: index for index, side in enumerate(sides) for node in side.nodes}
+    passable = {frozenset((side_of[source], side_of[target])) for source, target in one_way or ()}
+    cells = [[(" ", sides[index].ground) for index in row] for row in owners[::2]]
     wall = _wall(owners, sides, passable)
     for (x, y), span in wall.items():
         cells[y][x] = (" ", "text") if one_way is None else span
     solid = frozenset(() if one_way is None else wall)
     taken = set(solid)
     cards = {cell for area in seats.areas.values() for cell in _around(area)}
-    for at, side in enumerate(sides):
+    for index, side in enumerate(sides):
         links = (path for link, path in seats.paths.items() if {*link} <= {*side.nodes})
         free = {
-            (x, y) for y, row in enumerate(owners[::2]) for x, own in enumerate(row) if own == at
+            (x, y)
+            for y, row in enumerate(owners[::2])
+            for x, owner in enumerate(row)
+            if owner == index
         }
         lines = {*wall, *(cell_of(dot) for path in links for dot in path)}
-        own = [seats.areas[node] for node in side.nodes]
-        for (x, y), letter in _label(side.labels, free - lines - cards, lines, own).items():
+        side_cards = [seats.areas[node] for node in side.nodes]
+        for (x, y), letter in _label(side.labels, free - lines - cards, lines, side_cards).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
     return Backdrop(cells, frozenset(taken), solid)
@@ -92,6 +97,7 @@ def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
         outlines.append(list(zip(centres, [*centres[1:], centres[0]], strict=True)))
 
     def distance(point: Point, side: int) -> float:
+        """Return the distance from a point to the nearest box or link of a side."""
         to_cards = (_to_card(point, card) for card in sides[side])
         return min(*to_cards, *(_to_line(point, *ends) for ends in outlines[side]))
 
@@ -101,7 +107,7 @@ def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
         while len(row) < size.width:
             point = len(row) + 0.5, y + 0.5
             (near, side), (far, _), *_ = sorted(
-                (distance(point, at), at) for at in range(len(sides))
+                (distance(point, index), index) for index in range(len(sides))
             )
             row += [side] * (1 + int((far - near) / 2))  # a step shortens its lead by at most 2
         owners.append(row[: size.width])
@@ -109,16 +115,20 @@ def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
 
 
 def _centre(area: Area) -> Point:
+    """Return the middle of an area as a point. A row of cells is two points high."""
     return area.x + area.width / 2, 2 * area.y + area.height
 
 
 def _to_card(point: Point, card: Area) -> float:
+    """Return the distance from a point to a node's box; 0 inside it."""
     x, y = point
     across = max(card.x - x, 0, x - card.x - card.width)
-    return math.hypot(across, max(2 * card.y - y, 0, y - 2 * (card.y + card.height)))
+    down = max(2 * card.y - y, 0, y - 2 * (card.y + card.height))
+    return math.hypot(across, down)
 
 
 def _to_line(point: Point, start: Point, end: Point) -> float:
+    """Return the distance from a point to the line segment from `start` to `end`."""
     x = point[0] - start[0]
     y = point[1] - start[1]
     dx = end[0] - start[0]
@@ -133,16 +143,23 @@ def _wall(
     """Return the cells of the wall. It has the points whose neighbour is on another side."""
     points: dict[tuple[int, int], frozenset[int]] = {}
     for y, (row, below) in enumerate(zip(owners, [*owners[1:], owners[-1]], strict=True)):
-        for x, (own, right, lower) in enumerate(zip(row, [*row[1:], row[-1]], below, strict=True)):
-            if own != right:
-                points[x, y] = points[x + 1, y] = frozenset((own, right))
-            if own != lower:
-                points[x, y] = points[x, y + 1] = frozenset((own, lower))
+        for x, (owner, right, lower) in enumerate(
+            zip(row, [*row[1:], row[-1]], below, strict=True)
+        ):
+            if owner != right:
+                points[x, y] = points[x + 1, y] = frozenset((owner, right))
+            if owner != lower:
+                points[x, y] = points[x, y + 1] = frozenset((owner, lower))
     cells: dict[Cell, Span] = {}
     for (x, y), between in points.items():
-        is_whole = (x, y ^ 1) in points
-        sign = ONE_WAY_WALL[0] if between in passable else WALL[0] if is_whole else "▀▄"[y % 2]
-        cells[x, y // 2] = sign, f"{sides[owners[y ^ 1][x]].ground} {WALL[1]}"
+        other_half_y = y ^ 1  # the other point of the same cell
+        if between in passable:
+            sign = ONE_WAY_WALL[0]
+        elif (x, other_half_y) in points:
+            sign = WALL[0]
+        else:
+            sign = "▄" if y % 2 else "▀"
+        cells[x, y // 2] = sign, f"{sides[owners[other_half_y][x]].ground} {WALL[1]}"
     return cells
 
 
@@ -155,7 +172,11 @@ def _around(area: Area) -> Iterator[Cell]:
 def _label(
     forms: Sequence[str], free: Set[Cell], lines: Set[Cell], cards: Sequence[Area]
 ) -> dict[Cell, str]:
-    """Return the letters of the first form that has room: clear of walls and links, and then near the cards."""
+    """Place a side's label, and return its letters by cell; empty if no form fits.
+
+    The first form that fits into the `free` cells is used. It keeps away from `lines`, and
+    otherwise stays near the side's nodes.
+    """
     middle = [fmean(along) for along in zip(*map(_centre, cards), strict=True)]
     near = {(x + dx, y + dy) for x, y in lines for dx in range(-2, 3) for dy in (-1, 0, 1)}
     near |= {(x, y + dy) for card in cards for x, y in _around(card) for dy in (-1, 1)}  # for notes
@@ -172,5 +193,5 @@ def _label(
         places = [Area(x, y, len(text), 1) for (x, y), cells in room.items() if cells >= len(text)]
         if places:
             x, y, _, _ = min(places, key=cost)
-            return {(x + at, y): letter for at, letter in enumerate(text)}
+            return {(x + offset, y): letter for offset, letter in enumerate(text)}
     return {}

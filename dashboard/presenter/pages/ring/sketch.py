@@ -53,8 +53,8 @@ def line(start: Dot, end: Dot) -> list[Dot]:
     dx, dy = end[0] - start[0], end[1] - start[1]
     steps = max(1, abs(dx), abs(dy))
     return [
-        (round(start[0] + dx * at / steps), round(start[1] + dy * at / steps))
-        for at in range(steps + 1)
+        (round(start[0] + dx * step / steps), round(start[1] + dy * step / steps))
+        for step in range(steps + 1)
     ]
 
 
@@ -73,17 +73,19 @@ class Sketch:
         """Draw dots, but not over text."""
         ground = self._ground
         for x, y in dots:
-            column, row = x >> 1, y >> 2
+            column, row = x // 2, y // 4
             if (column, row) not in self._written:
                 name = f"{ground[row][column][1]} {style}" if ground else style
                 sign, before = self._cells[row][column]
                 code = ord(sign) if before == name and sign != " " else BRAILLE
-                self._cells[row][column] = chr(code | _BITS[x & 1][y & 3]), name
+                self._cells[row][column] = chr(code | _BITS[x % 2][y % 4]), name
 
     def before_wall(self, path: Sequence[Dot]) -> Sequence[Dot]:
         """Return a path as far as the wall; nothing if it meets none."""
-        at = next((at for at, dot in enumerate(path) if cell_of(dot) in self._wall), None)
-        return () if at is None else path[: max(1, at)]
+        for index, dot in enumerate(path):
+            if cell_of(dot) in self._wall:
+                return path[: max(1, index)]
+        return ()
 
     def write(self, x: int, y: int, row: Row) -> None:
         """Write from a cell on. What lies outside is left out."""
