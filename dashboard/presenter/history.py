@@ -3,6 +3,8 @@
 A decoded frame of eleven nodes takes about 50 kB, so ten minutes at 10 Hz would take 300 MB. So only a
 `Sample` of each frame is kept: the leader and commit index of each group, and a few rates per node. For a
 whole old frame, ask the source.
+
+A frame is the status of the whole cluster at one moment.
 """
 
 from array import array
@@ -47,9 +49,14 @@ class Syncs(NamedTuple):
 def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
     """Return the histograms of the nodes that have reported."""
     return tuple(
-        Syncs(part.node, part.process.starts, snapshot.wal.sync_entries, _latencies(snapshot))
-        for part in frame.nodes
-        if (snapshot := part.snapshot)
+        Syncs(
+            node_frame.node,
+            node_frame.process.starts,
+            snapshot.wal.sync_entries,
+            _latencies(snapshot),
+        )
+        for node_frame in frame.nodes
+        if (snapshot := node_frame.snapshot)
     )
 
 
@@ -143,19 +150,20 @@ def sample_of(frame: ClusterFrame) -> Sample:
     groups = tuple(
         _group_state(frame, group) for group in range(min(frame.groups, GROUPS_KEPT_MAX))
     )
-    members = tuple(part.node for part in frame.nodes)
-    rates = [part.rates if part.fresh else None for part in frame.nodes]
+    members = tuple(node_frame.node for node_frame in frame.nodes)
+    rates = [node_frame.rates if node_frame.fresh else None for node_frame in frame.nodes]
     logs = [
-        rate if part.knows("wal") else None for part, rate in zip(frame.nodes, rates, strict=True)
+        rate if node_frame.knows("wal") else None
+        for node_frame, rate in zip(frame.nodes, rates, strict=True)
     ]
     applied = array("f", [nan if rate is None else rate.applied_per_s for rate in logs])
-    ages = [part.snapshot_age_ms or 0 for part in frame.nodes if part.fresh]
+    ages = [node_frame.snapshot_age_ms or 0 for node_frame in frame.nodes if node_frame.fresh]
     values = (nan if rate is None else rate.shown_entries_per_fsync for rate in rates)
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
     per_fsync = array("f", [idle if value is None else value for value in values])
     leader = groups[0][0] if groups else 0
     leader_rates = rates[members.index(leader)] if leader else None
-    sent = (PACKETS_OUT.of(Reading(frame, part)) for part in frame.nodes)
+    sent = (PACKETS_OUT.of(Reading(frame, node_frame)) for node_frame in frame.nodes)
     return Sample(
         frame.unix_ms,
         groups,
@@ -164,8 +172,12 @@ def sample_of(frame: ClusterFrame) -> Sample:
         age_ms=min(ages, default=0),
         per_fsync=per_fsync,
         written=array("f", [nan if rate is None else rate.shown_bytes_per_s for rate in rates]),
-        halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
-        planned=tuple(part.node for part in frame.nodes if part.process.planned),
+        halted=tuple(
+            node_frame.node
+            for node_frame in frame.nodes
+            if node_frame.process.state is not ProcessState.RUNNING
+        ),
+        planned=tuple(node_frame.node for node_frame in frame.nodes if node_frame.process.planned),
         figures=figures_of(frame),
         batching=leader_rates.shown_entries_per_fsync if leader_rates else None,
         syncs=syncs_of(frame),

@@ -39,7 +39,7 @@ TABS_FROM: Final = Size(60, 14)
 PAGE_ROWS_MIN: Final = 4
 
 
-class Beside(NamedTuple):
+class PageInputs(NamedTuple):
     """What a page needs besides frames."""
 
     help: Help = ()
@@ -83,21 +83,21 @@ def page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tuple
     pages: dict[Page, Callable[[], tuple[Row, ...]]] = {
         "main": lambda: cluster_rows(picture, view, size),
         "lab": lambda: lab_page(picture, view, size),
-        "messages": lambda: message_page(picture, view, size, beside.traffic),
-        "ring": lambda: ring_page(picture, view, size, beside.traffic),
-        "node": lambda: node_panes(picture, view, size, beside.node_files),
-        "wal": lambda: microscope_page(picture, view, size, beside.sight),
+        "messages": lambda: message_page(picture, view, size, page_inputs.traffic),
+        "ring": lambda: ring_page(picture, view, size, page_inputs.traffic),
+        "node": lambda: node_panes(picture, view, size, page_inputs.node_files),
+        "wal": lambda: microscope_page(picture, view, size, page_inputs.sight),
         "groups": lambda: group_page(picture, view, size),
-        "keys": lambda: map_page(picture, view, size, beside.listing),
+        "keys": lambda: map_page(picture, view, size, page_inputs.listing),
         "dlog": lambda: dlog_page(picture, view, size),
-        "sql": lambda: sql_page(view, size, beside.answer),
-        "help": lambda: help_page(beside.help, size, view.scroll, view.search),
+        "sql": lambda: sql_page(view, size, page_inputs.answer),
+        "help": lambda: help_page(page_inputs.help, size, view.scroll, view.search),
     }
     return pages[view.page]()
 
 
 def compose(
-    picture: Picture, view: View, size: Size, beside: Beside, heights: Layout | None = None
+    picture: Picture, view: View, size: Size, page_inputs: PageInputs, heights: Layout | None = None
 ) -> tuple[Row, ...]:
     """Return the whole screen. The rows of the tabs and the footer are blank."""
     heights = heights or layout(view, size)
@@ -105,7 +105,7 @@ def compose(
     sections: Sequence[Sequence[Row]] = (
         [header_row(picture, view, width)],
         [],
-        page_rows(picture, view, Size(width, heights.page), beside) if heights.page else [],
+        page_rows(picture, view, Size(width, heights.page), page_inputs) if heights.page else [],
         caption_rows(view, width),
         [timeline_row(picture, view, width)],
         [],

@@ -34,7 +34,7 @@ Page = Literal[
 PANES: Final[dict[Page, str]] = {"link": "links", "overview": "overview"}
 """The names of pages that stand for a pane of the page "node"."""
 _FIRST_PAGE: Final = cast("Page", "")
-"""Stands for the stage in a large view, and else for the first screen."""
+"""Stands for the ring page in a large view, and else for the first screen."""
 PAGES: Final[tuple[Page, ...]] = get_args(Page)
 FIRST_QUERY: Final = (
     "SELECT node, count(role) AS answers, max(term) AS term, max(fsync_ms) AS fsync_ms FROM telemetry"
@@ -86,7 +86,7 @@ class TourStatus:
 
 
 class Measured(NamedTuple):
-    """The laboratory's figures before and after a change of knobs that a lesson made between two moments."""
+    """The laboratory's metrics before and after a change of knobs that a lesson made between two moments."""
 
     from_ms: int
     until_ms: int
@@ -112,11 +112,11 @@ class Slide(NamedTuple):
     page: Page = "main"
     only: str = ""
     unknown: frozenset[str] | None = None
-    """In a lesson for beginners, the terms that it has not explained yet. The stage leaves them out."""
+    """In a lesson for beginners, the terms that it has not explained yet. The ring page leaves them out."""
     measured: tuple[Measured, ...] = ()
-    """The figures that the captions of its step have given. The laboratory shows the same ones."""
+    """The metrics that the captions of its step have given. The laboratory shows the same ones."""
     since_ms: int = 0
-    """When its step began. The stage tells no message that had ended before."""
+    """When its step began. The ring page tells no message that had ended before."""
     total: int = 0
     """How many slides the lesson has, if the title ends with this slide's number."""
     is_restoring: bool = False
@@ -143,7 +143,7 @@ class Sought:
 
 
 class LabView(NamedTuple):
-    """The user's choices in the laboratory: the selected knob or button, and the charted figure."""
+    """The user's choices in the laboratory: the selected knob or button, and the charted metric."""
 
     control: str = "load"
     figure: int | None = None
@@ -171,7 +171,7 @@ class Picture:
     clock_ms: int = 0
     steps: tuple[UndoStep, ...] = ()
     later: Sequence[Event] = ()
-    """Events after the cursor. The time line shows them too, and so does the list while it is open."""
+    """Events after the cursor. The timeline shows them too, and so does the list while it is open."""
     verdict: TourStatus | None = None
     problem: str | None = None
     actor: str = "you"
@@ -209,7 +209,7 @@ class View:
     speed: float = 0.0
     """Speed of a replay; 0 is paused."""
     large: bool = field(default=False, kw_only=True)
-    """Whether the stage is drawn for a projector."""
+    """Whether the ring page is drawn for a projector."""
     messages: MessageView = field(default=MessageView(), kw_only=True)
     sought: Sought | None = field(default=None, kw_only=True)
     prefix: str = field(default="", kw_only=True)
@@ -267,11 +267,11 @@ class View:
 
     @property
     def is_for_beginners(self) -> bool:
-        """Whether a lesson limits the words on the stage."""
+        """Whether a lesson limits the words on the ring page."""
         return self.page == "ring" and self.slide is not None and self.slide.unknown is not None
 
     def hides(self, term: str) -> bool:
-        """Tell whether the stage must not show a term, because the lesson explains it later."""
+        """Tell whether the ring page must not show a term, because the lesson explains it later."""
         return self.slide is not None and term in (self.slide.unknown or ())
 
     @property
@@ -284,7 +284,9 @@ def nodes_shown(frame: ClusterFrame, view: View, room: int) -> tuple[NodeFrame, 
     """Return the nodes that fit into this many rows. The selected one is always among them."""
     nodes = listed(frame)
     room = max(1, room)
-    place = next((index for index, part in enumerate(nodes) if part.node == view.selected), 0)
+    place = next(
+        (index for index, node_frame in enumerate(nodes) if node_frame.node == view.selected), 0
+    )
     first = first_shown(place, len(nodes), room)
     return nodes[first : first + room]
 
@@ -302,12 +304,13 @@ class Tally(NamedTuple):
 
 def tally(frame: ClusterFrame) -> Tally:
     """Count the nodes by state. Silent ones run, but have not answered lately."""
-    states = [part.process.state for part in frame.nodes]
+    states = [node_frame.process.state for node_frame in frame.nodes]
     running = states.count(ProcessState.RUNNING)
-    fresh = sum(part.fresh for part in frame.nodes)
+    fresh = sum(node_frame.fresh for node_frame in frame.nodes)
     frozen = states.count(ProcessState.FROZEN)
     starting = sum(
-        part.process.state is ProcessState.RUNNING and part.snapshot is None for part in frame.nodes
+        node_frame.process.state is ProcessState.RUNNING and node_frame.snapshot is None
+        for node_frame in frame.nodes
     )
     down = len(states) - running - frozen
     return Tally(len(states), fresh, frozen, down, running - fresh - starting, starting)

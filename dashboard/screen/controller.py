@@ -1,6 +1,6 @@
 """The controller: the state that all pages share, without a terminal.
 
-It gets keys (`press`) and time (`collect`). `picture`, `view`, `beside` and `dialog` are what to show;
+It gets keys (`press`) and time (`collect`). `picture`, `view`, `page_inputs` and `dialog` are what to show;
 `dashboard.screen.app` shows them. The caller gives the clock, the frames, and the runner of verbs.
 """
 
@@ -19,14 +19,14 @@ from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.node_list import listed
 from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
 from dashboard.presenter.chrome.terms import all_terms, terms_on
-from dashboard.presenter.pages.cluster.page import essence
+from dashboard.presenter.pages.cluster.page import redraw_key
 from dashboard.presenter.pages.messages.page import Traffic
-from dashboard.presenter.screen import Beside, compose, layout, screen_text
+from dashboard.presenter.screen import PageInputs, compose, layout, screen_text
 from dashboard.presenter.view import SOMEBODY, MessageView, Page, Picture, Size, View
-from dashboard.screen.chord import choices_for
 from dashboard.screen.deck import Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
 from dashboard.screen.event_list import EventList
+from dashboard.screen.fault_menu import choices_for
 from dashboard.screen.faults import Faults
 from dashboard.screen.guests import key_refusal, keys_for
 from dashboard.screen.hints import layout_hint
@@ -48,8 +48,8 @@ FILES_GONE: Final = "this cluster has ended, so its files and keys cannot be rea
 
 def _last_down(frame: ClusterFrame) -> int | None:
     """Return the node whose process has ended last. A dashboard that opens now is likely to restart it."""
-    down = (part for part in listed(frame) if not part.process.state.alive)
-    last = max(down, key=lambda part: part.process.since_unix_ms, default=None)
+    down = (node_frame for node_frame in listed(frame) if not node_frame.process.state.alive)
+    last = max(down, key=lambda node_frame: node_frame.process.since_unix_ms, default=None)
     return last.node if last else None
 
 
@@ -94,11 +94,11 @@ class Controller:
         self._leave_question = leave_question
         self._notice_until_ms = 0
         self._first_seen = False
-        self._essence: object = None
+        self._redraw_key: object = None
         self._home: Page = "main"
         self._with_content: set[Page] = set()
         self._readers: dict[Page, Reader] = {}
-        self._read: dict[Page, Beside] = {}
+        self._read: dict[Page, PageInputs] = {}
         self._present_run: int | None = None
         self._shown_run: int | None = None
         self.collect()
@@ -139,7 +139,7 @@ class Controller:
             span = min(span[0], time.cursor_ms), span[1]
         events, later = time.events_around
         epoch = min([span[0], *(event.unix_ms for event in events[:1])])
-        if (earlier := self.messages.stage_frame) is not None:
+        if (earlier := self.messages.ring_frame) is not None:
             events = events[
                 : bisect_right(events, earlier.unix_ms, key=lambda event: event.unix_ms)
             ]
@@ -185,11 +185,11 @@ class Controller:
         return self.messages.traffic
 
     @property
-    def beside(self) -> Beside:
+    def page_inputs(self) -> PageInputs:
         """What the page shows in addition to the frames."""
         if self.view.page == "help":
-            return Beside(help=self._help())
-        return self._read.get(self.view.page, Beside())._replace(traffic=self.traffic)
+            return PageInputs(help=self._help())
+        return self._read.get(self.view.page, PageInputs())._replace(traffic=self.traffic)
 
     @property
     def tabs(self) -> tuple[Page, ...]:
@@ -203,7 +203,9 @@ class Controller:
     def explain(self) -> tuple[tuple[str, str], ...]:
         """Return the words and signs that are on the screen now, with their meanings."""
         heights = layout(self.view, self.size)
-        rows = compose(self.picture, self.view, self.size, self.beside, heights._replace(caption=0))
+        rows = compose(
+            self.picture, self.view, self.size, self.page_inputs, heights._replace(caption=0)
+        )
         is_watched = self.frame is not None and self.frame.has_watched_disks
         terms = terms_on(self.view.page, screen_text(rows), has_watched_disks=is_watched)
         tabs = (PAGES[name] for name in self.tabs if heights.tabs and name != self.view.page)
@@ -256,18 +258,18 @@ class Controller:
             changed = True
         if self.view.mode == "replay":
             return self.travel.play() or changed
-        changed = (self.time.collect() and not self._is_at_rest()) or changed
+        changed = (self.time.collect() and not self._can_skip_frame()) or changed
         self.keep_selection()
         return self._show_slide() or changed
 
-    def _is_at_rest(self) -> bool:
+    def _can_skip_frame(self) -> bool:
         """Tell whether the first page can skip this frame, because nothing urgent has changed since the last call."""
-        before = self._essence
-        self._essence = None
+        before = self._redraw_key
+        self._redraw_key = None
         is_plain = self.view.page == "main" and self.view.mode == "live" and not self.view.large
         if self.frame and is_plain and not self.source.problem and self.dialog is None:
-            self._essence = essence(self.frame, self.view.group)
-        return before is not None and before == self._essence
+            self._redraw_key = redraw_key(self.frame, self.view.group)
+        return before is not None and before == self._redraw_key
 
     def read(self, data_dir: Path) -> bool:
         """Let the open page read the cluster's files. Tell whether there is something new."""
@@ -316,7 +318,7 @@ class Controller:
         if (frame := self.frame) is None:
             return
         self._follow_run(frame)
-        known = [part.node for part in listed(frame)]
+        known = [node_frame.node for node_frame in listed(frame)]
         if not self._first_seen and (first := _last_down(frame) or frame.leader()):
             self._first_seen = True
             if self.dialog is None:  # an open menu keeps its target
@@ -446,11 +448,11 @@ class Controller:
 
     def neighbour(self, node: int, step: int) -> int:
         """Return the node `step` places after `node` in the list, wrapping around at its ends."""
-        known = [part.node for part in listed(self.frame)] if self.frame else [node]
+        known = [node_frame.node for node_frame in listed(self.frame)] if self.frame else [node]
         place = known.index(node) if node in known else 0
         return known[(place + step) % len(known)]
 
     def select(self, node: int) -> None:
         """Select a node, as a click does."""
-        if self.frame is not None and node in [part.node for part in self.frame.nodes]:
+        if self.frame is not None and node in [node_frame.node for node_frame in self.frame.nodes]:
             self.view = replace(self.view, selected=node)

@@ -6,7 +6,7 @@ from typing import Literal, Protocol
 from cluster.common.names import NodeNames
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status.frames import ClusterFrame
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.presenter.view import Page, View
 from dashboard.screen.dialogs import Dialog
 from dashboard.screen.event_list import EventList
@@ -52,7 +52,7 @@ class Deck(Protocol):
         """The names of the nodes, also before the first frame."""
 
     @property
-    def beside(self) -> Beside:
+    def page_inputs(self) -> PageInputs:
         """What the page shows in addition to the frames."""
 
     def explain(self) -> tuple[tuple[str, str], ...]:

@@ -1,4 +1,7 @@
-"""The screen below all dialogs: header, tabs, page, caption, timeline and footer, with keys and mouse."""
+"""The screen below all dialogs: header, tabs, page, caption, timeline and footer, with keys and mouse.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 import re
 from dataclasses import replace
@@ -103,7 +106,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         deck = self._deck
         height = self._heights.page if self._heights else 0
         return page_rows(
-            deck.picture, deck.view, Size(size.width, height or size.height), deck.beside
+            deck.picture, deck.view, Size(size.width, height or size.height), deck.page_inputs
         )
 
     @override
@@ -297,9 +300,9 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             return  # see `take_button`
         elif event.widget is self.page and deck.frame and 0 <= y < len(self.page.rows):
             first = re.findall(r"\w+", plain(self.page.rows[y]))[:1]
-            for part in deck.frame.nodes:
-                if first == [deck.names(part.node)]:
-                    deck.select(part.node)
+            for node_frame in deck.frame.nodes:
+                if first == [deck.names(node_frame.node)]:
+                    deck.select(node_frame.node)
                     if event.chain == 2 and deck.view.page == "main":
                         deck.turn_to("node")
         self.paint()

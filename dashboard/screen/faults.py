@@ -1,4 +1,8 @@
-"""Runs the verbs of the fault menu and the palette, and undoes them."""
+"""Runs the verbs of the fault menu and the palette, and undoes them.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate. A selector names the nodes that it acts
+on. `deck` is the controller: the state that all pages share.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -11,19 +15,19 @@ from cluster.emulator.faults.guests import effect_of
 from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.knobs.joining import Joining
-from dashboard.presenter.chrome.fault_menu import MORE_KEY, ChordView
+from dashboard.presenter.chrome.fault_menu import MORE_KEY, FaultMenu
 from dashboard.presenter.view import UndoStep
-from dashboard.screen.chord import (
+from dashboard.screen.deck import Deck
+from dashboard.screen.dialogs import Menu, Question
+from dashboard.screen.fault_menu import (
     REGION_KEY,
     absence,
     action_for,
-    chord_view,
+    node_menu,
     options_for,
-    region_view,
+    region_menu,
     selector_for,
 )
-from dashboard.screen.deck import Deck
-from dashboard.screen.dialogs import Menu, Question
 from dashboard.screen.guests import verb_refusal, verbs_for
 from dashboard.screen.hints import layout_hint
 from dashboard.screen.keys import Key, move_node
@@ -58,12 +62,12 @@ class Faults:
         return [action for action in self.usable if action.key]
 
     @property
-    def menu(self) -> ChordView | None:
+    def menu(self) -> FaultMenu | None:
         """The content of the fault menu, while it is open."""
         deck = self._deck
         if deck.frame is None or not isinstance(deck.dialog, Menu):
             return None
-        view = region_view if deck.dialog.has_region else chord_view
+        view = region_menu if deck.dialog.has_region else node_menu
         whole = view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
         return replace(whole, page=deck.dialog.page)
 
@@ -160,7 +164,9 @@ class Faults:
         if self._deck.tour is not None:
             self._deck.tour.take_over()
         now = self._deck.clock_ms()
-        known = [part.node for part in self._deck.frame.nodes] if self._deck.frame else []
+        known = (
+            [node_frame.node for node_frame in self._deck.frame.nodes] if self._deck.frame else []
+        )
         words = set(map(self._deck.names.renamed, selector.partition(" ")[0].split(",")))
         regions = self._deck.frame.hardware.regions_of(known) if self._deck.frame else {}
         named = [
@@ -189,13 +195,13 @@ class Faults:
         return bool(notices)
 
     def undo(self) -> None:
-        """Undo the cluster's newest standing fault."""
+        """Undo the cluster's newest active fault."""
         self._undos += 1
         self.collect()
 
     def _undo_last(self, undo_list: UndoList) -> None:
         """Undo the newest fault that is still active: end it, or run its opposite verb."""
-        last = undo_list.take_standing(self._deck.source.latest())
+        last = undo_list.take_newest_fault(self._deck.source.latest())
         if last is None:
             self._deck.say("there is nothing to undo")
         elif last.opposite.ends_faults:

@@ -1,10 +1,13 @@
-"""Reads the selected node's files in a thread, for the pages that show them."""
+"""Reads the selected node's files in a thread, for the pages that show them.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final
 
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.screen.deck import Deck
 
 READ_EVERY: Final = 5
@@ -14,14 +17,14 @@ READ_EVERY: Final = 5
 class FileReader:
     """A `dashboard.screen.keys.Reader`. `job` returns what the thread is to run."""
 
-    def __init__(self, job: Callable[[Deck], Callable[[], Beside]]) -> None:
+    def __init__(self, job: Callable[[Deck], Callable[[], PageInputs]]) -> None:
         self._job = job
         self._thread = ThreadPoolExecutor(1, "reader")
-        self._reading: Future[Beside] | None = None
+        self._reading: Future[PageInputs] | None = None
         self._subject: object = None
         self._ticks = 0
 
-    def poll(self, deck: Deck) -> Beside | None:
+    def poll(self, deck: Deck) -> PageInputs | None:
         """Return a new result. While the display is paused, only another node or place is read."""
         found = None
         view = deck.view

@@ -12,7 +12,7 @@ from rich.color import ColorSystem
 
 from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.history import History
-from dashboard.presenter.screen import Beside, compose, layout, screen_text
+from dashboard.presenter.screen import PageInputs, compose, layout, screen_text
 from dashboard.presenter.text import Row, ascii_row, printable
 from dashboard.presenter.view import SOMEBODY, Mode, Picture, Size, View
 from dashboard.screen.themes import style_of
@@ -58,7 +58,7 @@ class Film:
             clock_ms=frame.unix_ms,
             actor=SOMEBODY,
         )
-        rows = compose(picture, self._view, self._size, Beside(), self._layout)
+        rows = compose(picture, self._view, self._size, PageInputs(), self._layout)
         rows = tuple(tuple((printable(text), style) for text, style in row) for row in rows)
         return tuple(ascii_row(row) for row in rows) if self._ascii else rows
 

@@ -1,4 +1,7 @@
-"""Which keys and verbs the dashboard does not offer for a kind of node, and why."""
+"""Which keys and verbs the dashboard does not offer for a kind of node, and why.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

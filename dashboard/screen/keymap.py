@@ -1,4 +1,7 @@
-"""All pages in the order of their tabs, and the keys that work on every page."""
+"""All pages in the order of their tabs, and the keys that work on every page.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,6 +1,8 @@
 """How keys and pages are declared, and the keys that several pages share.
 
 The bindings, the footer, the help, the palette and docs/reference/keys.md are made from these declarations.
+
+`deck` is the controller: the state that all pages share.
 """
 
 from collections.abc import Callable
@@ -8,7 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal, Protocol
 
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.presenter.view import Page, Size
 from dashboard.screen.deck import Deck
 
@@ -56,7 +58,7 @@ class Key:
 class Reader(Protocol):
     """Reads, in a thread, what a page shows besides frames."""
 
-    def poll(self, deck: Deck) -> Beside | None:
+    def poll(self, deck: Deck) -> PageInputs | None:
         """Return the newest result at once, or None to keep the last one."""
 
     def close(self) -> None:

@@ -1,4 +1,7 @@
-"""Seal, split and merge in the palette. They take the arguments of `raftdeck dlog`; the default is the load's log."""
+"""Seal, split and merge in the palette. They take the arguments of `raftdeck dlog`; the default is the load's log.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from collections.abc import Mapping
 from functools import partial

@@ -2,6 +2,8 @@
 
 The app gives each key to `take`, and waits for it. Textual alone would pass text and bindings through
 different queues, so that Backspace or Enter in a burst of keys would overtake or trail the letters around it.
+
+`deck` is the controller: the state that all pages share.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""The speed control. A live cluster has three speeds: full, slow motion, and held with single steps."""
+"""The speed control. A live cluster has three speeds: full, slow motion, and held with single steps.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from typing import Final
 

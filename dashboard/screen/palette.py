@@ -1,4 +1,8 @@
-"""Which verbs, commands, groups and times match the text in the command palette, and what Enter does."""
+"""Which verbs, commands, groups and times match the text in the command palette, and what Enter does.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate. A knob is a setting of the running
+cluster. `deck` is the controller: the state that all pages share.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -194,7 +198,7 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
     node = deck.dialog.node if isinstance(deck.dialog, Palette) else deck.view.selected
     selector = " ".join(rest) or deck.names(node)
     regions = (
-        deck.frame.hardware.by_region(part.node for part in deck.frame.nodes)
+        deck.frame.hardware.by_region(node_frame.node for node_frame in deck.frame.nodes)
         if deck.frame and first
         else {}
     )

@@ -4,6 +4,8 @@ The thread ends with the process. So a supervisor that no longer answers does no
 
 A verb belongs to the supervisor that runs when it is submitted. If the cluster is restarted while the verb
 waits in the queue, the verb is refused.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate.
 """
 
 import contextlib

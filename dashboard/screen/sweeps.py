@@ -1,4 +1,8 @@
-"""Starts and stops sweeps. The supervisor runs them, and the frames have their curves."""
+"""Starts and stops sweeps. The supervisor runs them, and the frames have their curves.
+
+A sweep runs the load at several values of one setting (knob). `deck` is the controller: the state that all
+pages share.
+"""
 
 from dataclasses import replace
 from functools import partial

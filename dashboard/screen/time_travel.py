@@ -1,4 +1,8 @@
-"""Moves the moment that the dashboard shows: pause, jump, seek, play and marks."""
+"""Moves the moment that the dashboard shows: pause, jump, seek, play and marks.
+
+`deck` is the controller: the state that all pages share. The mode "held" means that the display of a live
+cluster is paused.
+"""
 
 from dataclasses import replace
 from typing import Final

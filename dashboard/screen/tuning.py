@@ -1,7 +1,9 @@
 """Turns the knobs of a running cluster: prompts, confirmations, and the changes that are under way.
 
 A knob shows its new value at once. Each knob has at most one request at the supervisor, so fast key presses
-become few changes, and a slow change of members does not hold up the other knobs.
+become few changes, and a slow membership change does not hold up the other knobs.
+
+A knob is a setting of the running cluster. `deck` is the controller: the state that all pages share.
 """
 
 import math

@@ -1,7 +1,9 @@
 """The verbs that were run from the dashboard, and what undoes the cluster's newest fault.
 
-Frames list the standing faults, so every dashboard can undo them, whoever caused them. A dashboard also
+Frames list the active faults, so every dashboard can undo them, whoever caused them. A dashboard also
 remembers its own verbs, because `u` may come before the frame that shows one.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate.
 """
 
 from collections.abc import Callable
@@ -79,7 +81,9 @@ class Done:
             return True
         if self.fault:
             return all(fault.number != self.fault for fault in frame.faults)
-        states = {part.process.state for part in frame.nodes if part.node in self.nodes}
+        states = {
+            node_frame.process.state for node_frame in frame.nodes if node_frame.node in self.nodes
+        }
         return states.isdisjoint(self.opposite.applies_to)
 
 
@@ -179,7 +183,7 @@ class UndoList:
             notes = clip(notes, NOTES_CELLS_MAX)
         return f"{outcome(result, names)}{undo}   {notes}".rstrip()
 
-    def take_standing(self, frame: ClusterFrame | None) -> Done | None:
+    def take_newest_fault(self, frame: ClusterFrame | None) -> Done | None:
         """Return the newest fault or verb whose effect lasts. It is returned only once."""
         self._done = [done for done in self._done if not done.is_over(frame)]
         shown = _standing(frame) if frame else []

@@ -22,11 +22,14 @@ class EntryFinder:
         self.searched: set[int] = set()
         """The nodes that have searched all of their log at the last poll, so that `copies` is complete."""
         committed = max(
-            (state.commit for p in before.nodes if (state := p.group(group))), default=0
+            (state.commit for node_frame in before.nodes if (state := node_frame.group(group))),
+            default=0,
         )
         self._query = PutQuery.of(group, committed + 1, key, value)
-        self._starts = {part.node: committed + 1 for part in before.nodes}
-        self._states = [state for part in before.nodes if (state := part.last_group(group))]
+        self._starts = {node_frame.node: committed + 1 for node_frame in before.nodes}
+        self._states = [
+            state for node_frame in before.nodes if (state := node_frame.last_group(group))
+        ]
         self._with_gaps: set[int] = set()
         self._earlier: set[tuple[int, int]] = set()
         """Index and term of the equal puts that were written after that status, but before this one."""

@@ -3,6 +3,8 @@
 A thread reads the stream. It keeps the newest frames in memory, because the supervisor writes them into the
 recording a little later. When the user goes back in time, older frames are read from the recording, up to
 ten minutes. Without a recording there is no older past.
+
+A frame is the status of the whole cluster at one moment. A run lasts from the cluster's start to its stop.
 """
 
 import threading

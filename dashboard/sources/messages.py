@@ -1,4 +1,7 @@
-"""Records of messages for the sources: the newest from the supervisor, older ones from a recording."""
+"""Records of messages for the sources: the newest from the supervisor, older ones from a recording.
+
+A family is a class of routine messages, such as heartbeats. A gap is a record that stands for dropped ones.
+"""
 
 import threading
 import time

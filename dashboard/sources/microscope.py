@@ -1,4 +1,8 @@
-"""Reads one node's log for the WAL page. The files give the bytes, and one status tells what is durable and committed."""
+"""Reads one node's log for the WAL page. The files give the bytes, and one status tells what is durable and committed.
+
+Here, a frame is a record of the WAL file. A window is the part of one segment that the page lists, and a
+sight is the result of reading it.
+"""
 
 from collections import defaultdict
 from contextlib import closing
@@ -64,7 +68,11 @@ class Microscope:
         is_held: bool,
     ) -> WalSight:
         """Choose the segment to show, read its new frames, and describe it. `numbers` are the log's segments."""
-        node = next((x for x in status.nodes if x.node == self._node), None) if status else None
+        node = (
+            next((node_frame for node_frame in status.nodes if node_frame.node == self._node), None)
+            if status
+            else None
+        )
         limits = _limits(node, self._directory)
         if sought != self._sought:
             self._window = self._locate(sought, numbers) if sought else None

@@ -1,4 +1,8 @@
-"""The frames of one segment that the WAL page lists. If the segment grows, only the new frames are read."""
+"""The frames of one segment that the WAL page lists. If the segment grows, only the new frames are read.
+
+A `Sight` is one frame, or a damaged place, as read from the file. The sought entry is the one that the user
+has asked to go to.
+"""
 
 from collections import deque
 from collections.abc import Iterable
@@ -22,7 +26,7 @@ CONTENT_BYTES: Final = 640
 ENTRIES_KEPT: Final = 4
 """Entries that the list shows of each frame. `raftdeck wal tail` shows all."""
 RECHECKED_BYTES: Final = 4 << 20
-"""So much of the end of the list is read again at each look, because a fault can damage it later."""
+"""So much of the end of the list is read again at each poll, because a fault can damage it later."""
 
 
 class Limits(NamedTuple):

@@ -34,7 +34,7 @@ from cluster.emulator.status.tables import headline, status_table
 from cluster.emulator.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.services.metrics.families import own_points
 from cluster.services.sql.telemetry import _metrics
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Page, Size, View
 from node.system.counters import cpu_seconds, written_bytes
 from tests.dashboard.scenes import picture_of
@@ -98,7 +98,7 @@ def near(text):
 
 
 def screen(frames, size, **view):
-    return screen_text(compose(picture_of(frames), View(**view), Size(*size), Beside()))
+    return screen_text(compose(picture_of(frames), View(**view), Size(*size), PageInputs()))
 
 
 def cell(text, title, node, *, first="node"):
@@ -384,7 +384,7 @@ def check_pages(frames):
     frame, picture = frames[-1], picture_of(frames)
     is_out = "no leader" in headline(frame) or "NO QUORUM" in headline(frame)
     for page in get_args(Page):
-        text = screen_text(compose(picture, View(page=page), Size(120, 36), Beside()))
+        text = screen_text(compose(picture, View(page=page), Size(120, 36), PageInputs()))
         assert bool(OUTAGE.search(text)) == is_out, text
     return is_out
 

@@ -18,7 +18,7 @@ from cluster.testing.sim.record import record_run
 from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.presenter.history import History
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import PAGES, Picture, Size, View
 from dashboard.screen.controller import Controller
 from dashboard.sources.microscope import Microscope
@@ -54,7 +54,7 @@ def check_screens(frames, draw):
 
     def draw_page(page, size):
         deck.turn_to(page)
-        screen = compose(deck.picture, deck.view, size, deck.beside)
+        screen = compose(deck.picture, deck.view, size, deck.page_inputs)
         leaders.check(screen_text(screen))
         return screen
 
@@ -82,7 +82,7 @@ def test_simulated_runs(seed, tmp_path):
 
 def wal_page(cluster, node):
     frame = cluster.frame()
-    beside = Beside(sight=Microscope(node, cluster.spec.data_dir).read(frame))
+    beside = PageInputs(sight=Microscope(node, cluster.spec.data_dir).read(frame))
     picture = Picture(frame, History(), now_ms=frame.unix_ms)
     return screen_text(compose(picture, View(page="wal", selected=node), SIZES[1], beside))
 

@@ -1,4 +1,7 @@
-"""The rows of the fault menu, which follow the cluster while it is open."""
+"""The rows of the fault menu, which follow the cluster while it is open.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate.
+"""
 
 import re
 from dataclasses import dataclass
@@ -15,7 +18,7 @@ MORE_KEY: Final = "space"
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One verb of the chord: its key, its name, its exact effect, and why it does not apply now (empty: it does)."""
+    """One verb of the fault menu: its key, its name, its exact effect, and why it does not apply now (empty: it does)."""
 
     key: str
     name: str
@@ -26,8 +29,8 @@ class Choice:
 
 
 @dataclass(frozen=True, slots=True)
-class ChordView:
-    """The open chord: the nodes it applies to, and the effect of each second key."""
+class FaultMenu:
+    """The open fault menu: the nodes it applies to, and the effect of each second key."""
 
     target: str
     outlook: str
@@ -37,7 +40,7 @@ class ChordView:
     """How often the user has asked for more."""
 
 
-def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
+def menu_rows(menu: FaultMenu, size: Size) -> tuple[Row, ...]:
     """Return at most `size.height` rows: a page of verbs, the key for more, and the outlook.
 
     The verbs that do not apply now come last. The keys of all pages work.

@@ -1,4 +1,7 @@
-"""The lines at the bottom: the caption of a tour, and the timeline."""
+"""The lines at the bottom: the caption of a tour, and the timeline.
+
+A `Picture` is the cluster at the shown moment, and a `View` is what the user has selected.
+"""
 
 from collections.abc import Sequence
 
@@ -57,7 +60,7 @@ def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
 
 
 def timeline_row(picture: Picture, view: View, width: int) -> Row:
-    """Return the time line: the kept time, its events, and the cursor."""
+    """Return the timeline: the kept time, its events, and the cursor."""
     right = _clock_spans(picture, view, width)
     cells = _line_cells(right, width)
     start, end = picture.oldest_ms, picture.newest_ms
@@ -78,7 +81,7 @@ def timeline_row(picture: Picture, view: View, width: int) -> Row:
 
 
 def moment_at(picture: Picture, view: View, width: int, x: int) -> int | None:
-    """Return the last moment of the time line's cell in column `x`; None beside the line."""
+    """Return the last moment of the timeline's cell in column `x`; None beside the line."""
     cells = _line_cells(_clock_spans(picture, view, width), width)
     start, end = picture.oldest_ms, picture.newest_ms
     cell = x - _LINE_START_X

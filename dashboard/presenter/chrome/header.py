@@ -1,4 +1,7 @@
-"""The line at the top of every page: the cluster, its health and its leader."""
+"""The line at the top of every page: the cluster, its health and its leader.
+
+A part is one service of a system that has several, such as a database and its etcd.
+"""
 
 from typing import Final
 
@@ -96,7 +99,10 @@ def _node_counts(frame: ClusterFrame, group: int) -> str:
     states = tally(frame)
     late = len(frame.late(group))
     counts = f"{states.up} up" if states.up or not late else ""
-    stopped = sum(bool(x.process.planned) and not x.process.state.alive for x in frame.nodes)
+    stopped = sum(
+        bool(node_frame.process.planned) and not node_frame.process.state.alive
+        for node_frame in frame.nodes
+    )
     for number, word in (
         (states.frozen, "frozen"),
         (states.down - stopped, "down"),
@@ -183,7 +189,11 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
         return [("quorum unknown", "headwarn")]
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
-    if stuck := [x for x in map(frame.node, frame.present(group)) if group in x.stuck]:
+    if stuck := [
+        node_frame
+        for node_frame in map(frame.node, frame.present(group))
+        if group in node_frame.stuck
+    ]:
         word = "CATCHING UP" if all(map(_gets_snapshot, stuck)) else "STUCK"
         return [(f"{len(stuck)} {word}", "bad" if len(stuck) > margin else "headwarn")]
     if (margin := spare_nodes(frame, group)) <= 0:
@@ -191,11 +201,15 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     return [(f"{margin} may fail", "head")]
 
 
-def _gets_snapshot(part: NodeFrame) -> bool:
+def _gets_snapshot(node_frame: NodeFrame) -> bool:
     """Tell whether a node is fetching or loading a snapshot, and so makes progress without confirming entries."""
-    if part.returning is None or part.snapshot is None or part.snapshot.snapshot_problem:
+    if (
+        node_frame.returning is None
+        or node_frame.snapshot is None
+        or node_frame.snapshot.snapshot_problem
+    ):
         return False
-    return part.returning.phase in (FETCHING_SNAPSHOT, LOADING_SNAPSHOT)
+    return node_frame.returning.phase in (FETCHING_SNAPSHOT, LOADING_SNAPSHOT)
 
 
 def leaderless(picture: Picture, group: int) -> str:
@@ -238,8 +252,8 @@ def _uptime(frame: ClusterFrame) -> str:
     if frame.started_unix_ms is not None:
         return duration(frame.unix_ms - frame.started_unix_ms)
     uptimes_ms = [
-        part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
-        for part in frame.nodes
-        if part.snapshot is not None
+        node_frame.snapshot.uptime_ns / 1e6 + (node_frame.snapshot_age_ms or 0)
+        for node_frame in frame.nodes
+        if node_frame.snapshot is not None
     ]
     return duration(max(uptimes_ms)) if uptimes_ms else UNKNOWN

@@ -28,7 +28,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if not has_roles(frame):
         words = "No node has sent a status. A program that reports its role and term appears here, as this one does:"
         return box(title, advice(words, inner, "lesson --copy reference"), *size)
-    nodes = [part.node for part in listed(frame)]
+    nodes = [node_frame.node for node_frame in listed(frame)]
     nodes = nodes if inner >= _COLUMNS_WIDTH + _NODE_WIDTH * len(nodes) else []
     below = _below(frame, inner)
     room = max(1, size.height - 3 - len(below))
@@ -50,9 +50,15 @@ def _below(frame: ClusterFrame, width: int) -> list[Row]:
         words = "One group has all keys. To see several groups, each with its own leader:"
         return advice(words, width, "up sharded --groups 8 --detach", "dash sharded")
     led = [frame.leader(group) for group in range(frame.groups)]
-    counts = (f"{frame.names(part.node)}:{led.count(part.node)}" for part in listed(frame))
+    counts = (
+        f"{frame.names(node_frame.node)}:{led.count(node_frame.node)}"
+        for node_frame in listed(frame)
+    )
     rows = [(), *paragraph(f"Led by  {' '.join(counts)}", width)]
-    reported = max((len(part.snapshot.groups) for part in frame.nodes if part.snapshot), default=0)
+    reported = max(
+        (len(node_frame.snapshot.groups) for node_frame in frame.nodes if node_frame.snapshot),
+        default=0,
+    )
     if 0 < reported < frame.groups:
         rows += paragraph(
             f"The dashboard gets {reported} groups at a time, active ones first.", width
@@ -62,11 +68,11 @@ def _below(frame: ClusterFrame, width: int) -> list[Row]:
 
 def _is_reported(frame: ClusterFrame, group: int) -> bool:
     """Tell whether any node's status includes this group."""
-    return any(part.group(group) is not None for part in frame.nodes)
+    return any(node_frame.group(group) is not None for node_frame in frame.nodes)
 
 
 def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) -> list[Span | str]:
-    """Return a group's figures, and the role that each of `nodes` has in it."""
+    """Return a group's metrics, and the role that each of `nodes` has in it."""
     if not _is_reported(frame, group):
         return [str(group), *[UNKNOWN] * 6, ("no report", "dim"), *[UNKNOWN] * len(nodes)]
     leader = frame.leader(group)

@@ -25,10 +25,10 @@ _STATES: Final = {
 
 def link_of(frame: ClusterFrame, node: int, peer: int) -> LinkSnapshot | None:
     """Return a node's status of its link to a peer; None if it has none, or no recent one."""
-    part = frame.node(node)
-    if not part.fresh or part.snapshot is None:
+    node_frame = frame.node(node)
+    if not node_frame.fresh or node_frame.snapshot is None:
         return None
-    return next((link for link in part.snapshot.links if link.node == peer), None)
+    return next((link for link in node_frame.snapshot.links if link.node == peer), None)
 
 
 def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
@@ -63,25 +63,27 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
 
 def _silent_ms(frame: ClusterFrame) -> float:
     """Return after how long a link counts as silent. A slow cluster pauses longer between heartbeats."""
-    timeouts = (part.snapshot.election_timeout_ns for part in frame.nodes if part.snapshot)
+    timeouts = (
+        node_frame.snapshot.election_timeout_ns for node_frame in frame.nodes if node_frame.snapshot
+    )
     return max([SILENT_MS, *(timeout / 1e6 for timeout in timeouts)])
 
 
 def _talks(frame: ClusterFrame, node: int) -> bool:
     """Tell whether a node has a reason to send to all others: it leads a group, or is a candidate."""
-    part = frame.node(node)
-    if not part.fresh or part.snapshot is None:
+    node_frame = frame.node(node)
+    if not node_frame.fresh or node_frame.snapshot is None:
         return False
-    return any(group.role != "follower" for group in part.snapshot.groups)
+    return any(group.role != "follower" for group in node_frame.snapshot.groups)
 
 
 def _matrix_row(
-    frame: ClusterFrame, part: NodeFrame, cell_width: int, chosen: int | None
+    frame: ClusterFrame, node_frame: NodeFrame, cell_width: int, chosen: int | None
 ) -> list[Span]:
     """Return a node's row of the link matrix. Each cell is `cell_width` wide, and the peer `chosen` is highlighted."""
-    spans: list[Span] = [(f" {frame.names(part.node)}".ljust(4), "text")]
+    spans: list[Span] = [(f" {frame.names(node_frame.node)}".ljust(4), "text")]
     for other in listed(frame):
-        text, style = link_cell(frame, part.node, other.node)
+        text, style = link_cell(frame, node_frame.node, other.node)
         if len(text) >= cell_width:
             text = {"cut": "╳", "warn": "~"}.get(style, "•")
         padded = (" " * (cell_width - len(text)), "text"), (text, style)
@@ -98,7 +100,11 @@ def _notes(frame: ClusterFrame) -> list[str]:
     """Return the legend of the matrix: the meanings of its signs, then the counts of discarded messages."""
     if frame.kind.lacks("messages"):
         return ["– no fault"]
-    fresh = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot is not None]
+    fresh = [
+        node_frame.snapshot
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot is not None
+    ]
     dropped = sum(snapshot.traffic.dropped for snapshot in fresh)
     malformed = sum(snapshot.traffic.malformed for snapshot in fresh)
     foreign = sum(snapshot.traffic.foreign for snapshot in fresh)
@@ -120,7 +126,7 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the matrix above both directions of the selected link, in exactly `size`."""
     frame = picture.frame
     ends = (view.selected, view.peer)
-    known = [part.node for part in listed(frame)] if frame else []
+    known = [node_frame.node for node_frame in listed(frame)] if frame else []
     if frame is None or view.selected not in known:
         return box([("Links", "title")], [], *size)
     if len(known) == 1:
@@ -151,13 +157,13 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
     inner = size.width - 2
     cell = max(2, min(PAGE_CELL, (inner - 5) // len(nodes)))
     label = frame.names if cell > 3 else frame.names.digit
-    head = "    " + "".join(str(label(part.node)).rjust(cell) for part in nodes)
+    head = "    " + "".join(str(label(node_frame.node)).rjust(cell) for node_frame in nodes)
     other_end = {ends[0]: ends[1], ends[1]: ends[0]}
     rows: list[Row] = [((head, "dim"),)]
     is_roomy = size.height >= 2 * len(nodes) + 7
-    for part in nodes_shown(frame, view, size.height - 3):
+    for node_frame in nodes_shown(frame, view, size.height - 3):
         rows += [()] if is_roomy else []
-        rows.append(tuple(_matrix_row(frame, part, cell, other_end.get(part.node))))
+        rows.append(tuple(_matrix_row(frame, node_frame, cell, other_end.get(node_frame.node))))
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]
     legend = ["ok heard", *signs] if _reports_links(frame) else signs
@@ -186,12 +192,12 @@ def _direction(
 ) -> list[tuple[str, Span | str]]:
     """Return the labelled details of how the node `here` hears the node `there`."""
     link = link_of(frame, here, there)
-    part = frame.node(here)
+    node_frame = frame.node(here)
     faults = [
         ("fault", (str(fault), "warn")) for fault in frame.faults if (there, here) in fault.links
     ]
     if link is None:
-        why = "does not report now" if not part.fresh else "reports no links"
+        why = "does not report now" if not node_frame.fresh else "reports no links"
         return [("state", (f"{frame.names(here)} {why}", "dim")), *faults]
     heard = "never" if link.heard_ago_ns < 0 else f"{duration(link.heard_ago_ns / 1e6)} ago"
     rtt = "only leaders measure it" if link.rtt_ns < 0 else f"{link.rtt_ns / 1e6:,.1f} ms"
@@ -201,7 +207,7 @@ def _direction(
     if frame.kind.reports_latency:
         is_old = link.rtt_ns >= 0 and link.overdue_ns > _silent_ms(frame) * 1e6
         values.append(("round trip", f"was {rtt}" if is_old else rtt))
-    state = part.group(group)
+    state = node_frame.group(group)
     peers = state.peers if state else ()
     if peer := next((peer for peer in peers if peer.node == there), None):
         values.append(("match", f"{peer.match:,} ({peer.state})"))

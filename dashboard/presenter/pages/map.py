@@ -1,4 +1,4 @@
-"""The page of keys: the first keys of the selected node's map, and the figures of each node's copy."""
+"""The page of keys: the first keys of the selected node's map, and the metrics of each node's copy."""
 
 from typing import Final, NamedTuple
 
@@ -92,7 +92,7 @@ def _why_none(
     if listing is None:
         words = "This view may not read keys and values. A terminal on the cluster's machine can:"
         return advice(words, width, f"dash {frame.name}")
-    if not any(part.fresh for part in frame.nodes if part.node == view.selected):
+    if not any(node_frame.fresh for node_frame in frame.nodes if node_frame.node == view.selected):
         return advice(f"{name} does not answer; ↑↓ selects another node's copy.", width)
     if not is_wanted:
         return paragraph("reading …", width)
@@ -150,11 +150,12 @@ def _value(item: ListedKey) -> Span:
 
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
-    """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
+    """Draw the metrics that the nodes report. Only an engine on disk has a write amplification."""
     shown = nodes_shown(frame, view, size.height - 3)
     roles = standings(frame, view.group)
     engine = next(
-        (snapshot.engine for part in frame.nodes if (snapshot := _reported_map(part))), UNKNOWN
+        (snapshot.engine for node_frame in frame.nodes if (snapshot := _reported_map(node_frame))),
+        UNKNOWN,
     )
     titles = ["keys", "size", "revision", "watches", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
@@ -164,18 +165,23 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
         for heading in (extras[1:2] if engine == "memory" else extras)
     ]
     lines: list[list[Span | str]] = []
-    for part in shown:
-        texts = _figures(snapshot) if (snapshot := _reported_map(part)) else {}
+    for node_frame in shown:
+        texts = _figures(snapshot) if (snapshot := _reported_map(node_frame)) else {}
         figures = {
-            title: (text, "text" if part.fresh else "dim")
+            title: (text, "text" if node_frame.fresh else "dim")
             for title, text in texts.items()
-            if part.fresh or title != "watches"
+            if node_frame.fresh or title != "watches"
         }
-        name = f"{frame.names(part.node):<3} {roles[part.node].sign}", roles[part.node].style
+        name = (
+            f"{frame.names(node_frame.node):<3} {roles[node_frame.node].sign}",
+            roles[node_frame.node].style,
+        )
         lines.append(
             [name, *(figures.get(column.title, (UNKNOWN, "dim")) for column in columns[1:])]
         )
-    chosen = next((index for index, part in enumerate(shown) if part.node == view.selected), None)
+    chosen = next(
+        (index for index, node_frame in enumerate(shown) if node_frame.node == view.selected), None
+    )
     title: list[Span] = [("Copies", "title"), (f"  engine {engine}", "dim")]
     if engine not in ("memory", UNKNOWN):
         title.append((", its writes since start", "dim"))
@@ -200,6 +206,8 @@ def _figures(snapshot: MapSnapshot) -> dict[str, str]:
     }
 
 
-def _reported_map(part: NodeFrame) -> MapSnapshot | None:
+def _reported_map(node_frame: NodeFrame) -> MapSnapshot | None:
     """Return what a node last reported about its map; None if it has no map."""
-    return part.reported.map if part.reported and part.reported.map.engine else None
+    return (
+        node_frame.reported.map if node_frame.reported and node_frame.reported.map.engine else None
+    )

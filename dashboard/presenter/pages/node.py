@@ -1,4 +1,7 @@
-"""The page for one node: its process, groups, log files, threads and last output."""
+"""The page for one node: its process, groups, log files, threads and last output.
+
+A `NodeContext` is one node at the shown moment.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -61,23 +64,29 @@ def node_page(
 ) -> tuple[Row, ...]:
     """Return the page of the selected node in exactly `size`."""
     frame = picture.frame
-    part = next((p for p in frame.nodes if p.node == view.selected), None) if frame else None
-    if frame is None or part is None:
+    node_frame = (
+        next((node_frame for node_frame in frame.nodes if node_frame.node == view.selected), None)
+        if frame
+        else None
+    )
+    if frame is None or node_frame is None:
         return box([("Node", "title")], [], *size)
-    standing = standings(frame, view.group)[part.node]
+    standing = standings(frame, view.group)[node_frame.node]
     title: list[Span] = [
-        (f"Node {frame.names(part.node)} ", "title"),
+        (f"Node {frame.names(node_frame.node)} ", "title"),
         (standing.noted, standing.style),
     ]
-    if node_files is None or node_files.node != part.node:
-        node_files = NodeFiles(part.node)
+    if node_files is None or node_files.node != node_frame.node:
+        node_files = NodeFiles(node_frame.node)
     if frame.kind.child:
         node_files = replace(node_files, threads=())  # they are the host's
     inner = size.width - 2
     room = size.height - 2
-    crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
+    crash = (
+        node_frame.process.last_log[-4:] if node_frame.process.state is ProcessState.CRASHED else ()
+    )
     rows = _output("Why it crashed", crash, inner, "cut")
-    rows += _columns(cells.seen_by_node(picture, frame, view)[part.node], node_files, inner)
+    rows += _columns(cells.node_contexts(picture, frame, view)[node_frame.node], node_files, inner)
     rows += _output("Last output", node_files.log, inner, "text")
     first = max(0, min(view.scroll, len(rows) - room))
     more = (
@@ -86,11 +95,11 @@ def node_page(
     return Scrolled(box(title, rows[first:], *size, f"{more}↑↓ node"), len(rows) - room)
 
 
-def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
+def _columns(context: cells.NodeContext, files: NodeFiles, inner: int) -> list[Row]:
     """Arrange the sections of a node's details in one to three columns. No section moves when another appears."""
-    frame = seen.frame
-    view = seen.view
-    part = seen.part
+    frame = context.frame
+    view = context.view
+    node_frame = context.node_frame
     column_count = 1
     if inner >= THREE_COLUMNS:
         column_count = 3
@@ -105,14 +114,14 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
         raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
     threads = [(thread.name, f"{thread.cpu_ms / 1000:,.1f} s") for thread in files.threads]
     sections = [
-        (raft, labelled(_raft_values(part, frame, view.group), width - 1)),
-        ("Disk", labelled(_disk_values(seen), width - 1))
+        (raft, labelled(_raft_values(node_frame, frame, view.group), width - 1)),
+        ("Disk", labelled(_disk_values(context), width - 1))
         if frame.has_watched_disks
-        else ("Write-ahead log", labelled(_wal_values(seen), width - 1)),
-        ("Process", labelled(_process_values(part, frame), width - 1)),
-        ("Followers", _followers(part, view, frame.names, width)),
+        else ("Write-ahead log", labelled(_wal_values(context), width - 1)),
+        ("Process", labelled(_process_values(node_frame, frame), width - 1)),
+        ("Followers", _followers(node_frame, view, frame.names, width)),
         ("Threads: CPU time", labelled(threads, width - 1)),
-        ("Network since the start", _network(part, width)),
+        ("Network since the start", _network(node_frame, width)),
         ("Files", _files(files, width)),
     ]
     columns: list[list[Row]] = [[] for _ in range(column_count)]
@@ -120,7 +129,7 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
         columns[place % column_count] += _section(title, rows, width)
         if title == "Process":
             columns[place % column_count] += _section(
-                "Catch-up", _catch_up_rows(part, width - 1), width
+                "Catch-up", _catch_up_rows(node_frame, width - 1), width
             )
     return [
         tuple(span for row in line for span in fit(row, width))
@@ -139,10 +148,10 @@ def _output(title: str, lines: Sequence[str], width: int, style: str) -> list[Ro
     return _section(title, rows, width)
 
 
-def _process_values(part: NodeFrame, frame: ClusterFrame) -> Values:
+def _process_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
     """Return the labelled values of a node's process: state, pid, and while it lives, CPU and memory."""
-    process = part.process
-    snapshot = part.snapshot
+    process = node_frame.process
+    snapshot = node_frame.snapshot
     state = process.state.value
     if exit_reason := ending(process):
         state += f" ({exit_reason})"
@@ -159,12 +168,12 @@ def _process_values(part: NodeFrame, frame: ClusterFrame) -> Values:
     ]
     if not process.state.alive:
         return values
-    age_ms = part.snapshot_age_ms or 0
+    age_ms = node_frame.snapshot_age_ms or 0
     reported = "none yet" if snapshot is None else f"{duration(age_ms)} ago"
     values += [
         ("CPU", f"{decimal(process.cpu_percent, 0)} % of a core"),
         ("memory", UNKNOWN if process.rss_bytes is None else byte_size(process.rss_bytes)),
-        ("last report", (reported, "text" if part.fresh else "stale")),
+        ("last report", (reported, "text" if node_frame.fresh else "stale")),
     ]
     if snapshot is not None and frame.kind.reports_latency:
         values += [
@@ -174,11 +183,11 @@ def _process_values(part: NodeFrame, frame: ClusterFrame) -> Values:
     return values
 
 
-def _raft_values(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
+def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
     if frame.kind.is_polled:
-        return _server_values(part, frame.around(part.node))
-    state = part.last_group(group)
+        return _server_values(node_frame, frame.around(node_frame.node))
+    state = node_frame.last_group(group)
     names = frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
@@ -186,7 +195,7 @@ def _raft_values(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     if state.quiescent:
         role += " (quiescent)"
     campaigns = count(state.elections)
-    if frame.kind.runs_raft and not (part.reported and part.reported.pre_vote is False):
+    if frame.kind.runs_raft and not (node_frame.reported and node_frame.reported.pre_vote is False):
         campaigns += ", with PreVotes"
     known = [
         ("role", role),
@@ -208,19 +217,19 @@ def _raft_values(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
                 ", ".join(f"{term} from {first_index:,}" for first_index, term in runs) or UNKNOWN,
             ),
         ]
-    if part.snapshot is None or not part.fresh:
+    if node_frame.snapshot is None or not node_frame.fresh:
         last = [(label, (text, "stale")) for label, text in known]
         return [("state", ("as last reported", "warn")), *last]
     if frame.kind.exposes_timers:
         due = "heartbeat in" if state.role == "leader" else "election in"
         known += [
             (due, UNKNOWN if state.timer_ns < 0 else duration(state.timer_ns / 1e6)),
-            *_timeouts(part.snapshot, state.timer_ns),
+            *_timeouts(node_frame.snapshot, state.timer_ns),
             ("shared stalls", count(state.shared_stalls)),
         ]
     if state.votes:
         known.append(("votes from", " ".join(map(names, state.votes))))
-    if len(groups := part.snapshot.groups) > 1:
+    if len(groups := node_frame.snapshot.groups) > 1:
         leads = sum(group_state.role == "leader" for group_state in groups)
         quiescent = sum(group_state.quiescent for group_state in groups)
         among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
@@ -245,9 +254,9 @@ def _timeouts(snapshot: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
     return rows
 
 
-def _catch_up_rows(part: NodeFrame, width: int) -> list[Row]:
+def _catch_up_rows(node_frame: NodeFrame, width: int) -> list[Row]:
     """Describe a node's last catch-up: its outcome, and each of its phases."""
-    if (catch_up := part.way_back) is None:
+    if (catch_up := node_frame.way_back) is None:
         return []
     phases = [
         (phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in catch_up.phases
@@ -255,16 +264,16 @@ def _catch_up_rows(part: NodeFrame, width: int) -> list[Row]:
     return [*wrapped([(f" {outcome_text(catch_up)}", "text")], width, 1), *labelled(phases, width)]
 
 
-def _server_values(part: NodeFrame, frame: ClusterFrame) -> Values:
+def _server_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
     """Return the labelled status of a real server, such as etcd, without the values that its kind never reports."""
-    state = part.last_group()
-    server = part.server
-    leader = part.figure("leader")
+    state = node_frame.last_group()
+    server = node_frame.server
+    leader = node_frame.figure("leader")
     figures = {
-        "term": ("term", count(part.figure("term"))),
+        "term": ("term", count(node_frame.figure("term"))),
         "leader": ("leader", frame.names(leader) if leader else UNKNOWN),
         **{
-            name: (f"{name} index", count(part.figure(name)))
+            name: (f"{name} index", count(node_frame.figure(name)))
             for name in ("last", "commit", "applied")
         },
     }
@@ -276,21 +285,25 @@ def _server_values(part: NodeFrame, frame: ClusterFrame) -> Values:
     ]
     problems = filter(None, (server.problem, *server.bypasses) if server else ())
     return [
-        *((label, (text, "text" if part.fresh else "stale")) for label, text in known),
+        *((label, (text, "text" if node_frame.fresh else "stale")) for label, text in known),
         *(("problem", (text, "warn")) for text in problems),
     ]
 
 
-def _disk_values(seen: cells.Seen) -> Values:
-    """Return the figures of all files of a watched server or program."""
-    if (disk := seen.disk) is None:
+def _disk_values(context: cells.NodeContext) -> Values:
+    """Return the metrics of all files of a watched server or program."""
+    if (disk := context.disk) is None:
         return [("state", "no report")]
-    latency_style = "text" if seen.syncs else "dim"
+    latency_style = "text" if context.syncs else "dim"
     return [
-        ("disk MB/s", cells.wal_rate(seen)),
-        ("fsyncs/s", cells.fsyncs(seen)),
-        ("bytes/fsync", cells.bytes_per_fsync(seen)),
-        *([("entries/fsync", cells.per_fsync(seen))] if cells.counts_entries(seen.frame) else []),
+        ("disk MB/s", cells.wal_rate(context)),
+        ("fsyncs/s", cells.fsyncs(context)),
+        ("bytes/fsync", cells.bytes_per_fsync(context)),
+        *(
+            [("entries/fsync", cells.per_fsync(context))]
+            if cells.counts_entries(context.frame)
+            else []
+        ),
         (
             "fsync p50",
             (f"{disk.fsync_p50_ns / 1e6:.2f} ms", latency_style) if disk.fsyncs else UNKNOWN,
@@ -307,40 +320,40 @@ def _disk_values(seen: cells.Seen) -> Values:
     ]
 
 
-def _wal_values(seen: cells.Seen) -> Values:
-    """Return the figures of the log. Its rates are those of the first screen."""
-    frame = seen.frame
-    part = seen.part
+def _wal_values(context: cells.NodeContext) -> Values:
+    """Return the metrics of the log. Its rates are those of the first screen."""
+    frame = context.frame
+    node_frame = context.node_frame
     if frame.kind.is_polled:
-        if not reports_wal(frame.around(part.node)):
+        if not reports_wal(frame.around(node_frame.node)):
             return []
         rates = {
             "WAL MB/s": cells.wal_rate,
             "entries/fsync": cells.per_fsync,
             "fsyncs/s": cells.fsyncs,
         }
-        return [(label, cell(seen)) for label, cell in rates.items()]
-    if lacks_wal(part, frame.kind):
+        return [(label, cell(context)) for label, cell in rates.items()]
+    if lacks_wal(node_frame, frame.kind):
         return [("wal", f"{UNKNOWN} the program has not used this service")]
-    if part.reported is None:
+    if node_frame.reported is None:
         return [("state", "no report; w shows its files")]
-    wal = part.reported.wal
+    wal = node_frame.reported.wal
     stored = [
         ("written to", position_text(wal.head_position).lstrip("0")),
         ("durable to", position_text(wal.durable_position).lstrip("0")),
         ("segments", f"{wal.segments} in use, {wal.spares} spare"),
     ]
-    if part.snapshot is None:
+    if node_frame.snapshot is None:
         last = [(label, (text, "stale")) for label, text in stored]
         return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
-    latency_style = "text" if seen.syncs else "dim"
-    (p50_ns, p99_ns) = part.fsync_times_ns or (0, 0)
-    records = part.snapshot.dlog or DlogSnapshot()
+    latency_style = "text" if context.syncs else "dim"
+    (p50_ns, p99_ns) = node_frame.fsync_times_ns or (0, 0)
+    records = node_frame.snapshot.dlog or DlogSnapshot()
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
-        ("WAL MB/s", cells.wal_rate(seen)),
-        ("entries/fsync", cells.per_fsync(seen)),
-        ("fsyncs/s", cells.fsyncs(seen)),
+        ("WAL MB/s", cells.wal_rate(context)),
+        ("entries/fsync", cells.per_fsync(context)),
+        ("fsyncs/s", cells.fsyncs(context)),
         ("fsync p50", (f"{p50_ns / 1e6:.2f} ms", latency_style) if p50_ns else UNKNOWN),
         ("fsync p99", (f"{p99_ns / 1e6:.2f} ms", latency_style) if p99_ns else UNKNOWN),
         ("not durable", byte_size(wal.queued_bytes)),
@@ -356,9 +369,9 @@ def _wal_values(seen: cells.Seen) -> Values:
     ]
 
 
-def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> list[Row]:
+def _followers(node_frame: NodeFrame, view: View, names: NodeNames, width: int) -> list[Row]:
     """Return a leader's table of its followers' match and next indexes; empty for other nodes."""
-    state = part.group(view.group)
+    state = node_frame.group(view.group)
     if state is None or not state.peers:
         return []
     columns = Column("node", "left"), Column("match"), Column("next", optional=True)
@@ -368,11 +381,11 @@ def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> lis
     return table((*columns, Column("state", "left")), lines, width)
 
 
-def _network(part: NodeFrame, width: int) -> list[Row]:
+def _network(node_frame: NodeFrame, width: int) -> list[Row]:
     """Return a node's traffic since its start: a table by socket, and counts of frames and requests."""
-    if part.snapshot is None or part.server:
+    if node_frame.snapshot is None or node_frame.server:
         return []
-    traffic = part.snapshot.traffic
+    traffic = node_frame.snapshot.traffic
     columns = [Column("socket", "left"), Column("received"), Column("sent")]
     columns.append(Column("frames in / out", optional=True))
     lines = [

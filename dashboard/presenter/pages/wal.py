@@ -2,6 +2,9 @@
 
 It is one moment: the frames and the status are those of one `WalSight`. Data behind the node's durable position may be
 lost in a power cut.
+
+A sight is the result of reading a frame or a segment. Here, a frame is a record of the WAL file, except in
+`picture.frame`, which is the cluster's status.
 """
 
 import math
@@ -101,12 +104,16 @@ def microscope_page(
             ],
             *size,
         )
-    if picture.frame is not None and any(part.process.host for part in picture.frame.nodes):
+    if picture.frame is not None and any(
+        node_frame.process.host for node_frame in picture.frame.nodes
+    ):
         words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
         return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
     frame = picture.frame
     if frame and any(
-        lacks_wal(part, frame.kind) for part in frame.nodes if part.node == view.selected
+        lacks_wal(node_frame, frame.kind)
+        for node_frame in frame.nodes
+        if node_frame.node == view.selected
     ):
         words = f"{picture.names(view.selected)} has not used the service wal"
         return box(title, [fit([(f" {words}", "dim")], size.width - 2)], *size)
@@ -134,7 +141,14 @@ def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
     if sight.found is not None:
         return f"{what}, G follows"
     nodes = picture.frame.nodes if picture.frame else ()
-    state = next((x.last_group(sought.group) for x in nodes if x.node == sight.node), None)
+    state = next(
+        (
+            node_frame.last_group(sought.group)
+            for node_frame in nodes
+            if node_frame.node == sight.node
+        ),
+        None,
+    )
     if state is not None and 0 < sought.index <= state.start:
         return f"{what} is only in the snapshot"
     is_buffered = sight.reported is not None and sight.reported.unsynced_bytes > 0

@@ -1,4 +1,7 @@
-"""Bars and small charts made of block characters, on scales with round maxima."""
+"""Bars and small charts made of block characters, on scales with round maxima.
+
+A row is a tuple of spans, and a span is (text, style name).
+"""
 
 from collections.abc import Iterable
 from itertools import chain, groupby

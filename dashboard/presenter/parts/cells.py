@@ -2,6 +2,9 @@
 
 Numbers are shortened to k and M, never cut. "–" means that the node has not reported a value, or too long ago
 for a rate. Old values, such as the last ones of a dead node, are dim.
+
+Most functions return a span: (text, style name). A `Standing` is a node's role, or the state that replaces
+it, such as KILLED.
 """
 
 import math
@@ -45,7 +48,7 @@ LAGGING_MS: Final = 500
 """A follower that keeps up is one or two frames behind its leader."""
 
 
-class Seen(NamedTuple):
+class NodeContext(NamedTuple):
     """One node at the shown moment, with everything that its cells need.
 
     `state` is its last known state in the shown group, `committed` the group's commit index, and `late_ms`
@@ -55,7 +58,7 @@ class Seen(NamedTuple):
     picture: Picture
     frame: ClusterFrame
     view: View
-    part: NodeFrame
+    node_frame: NodeFrame
     standing: Standing
     state: GroupSnapshot | None
     committed: int
@@ -66,26 +69,30 @@ class Seen(NamedTuple):
     @property
     def reading(self) -> Reading:
         """The input from which a `Column` computes this node's value."""
-        return Reading(self.frame, self.part, self.view.group)
+        return Reading(self.frame, self.node_frame, self.view.group)
 
     @property
     def rates(self) -> NodeRates | None:
         """The rates, if they are current."""
-        return self.part.rates if self.part.fresh else None
+        return self.node_frame.rates if self.node_frame.fresh else None
 
     @property
     def wal(self) -> WalSnapshot | None:
         """The state of the log, if it is current."""
-        return self.part.snapshot.wal if self.part.fresh and self.part.snapshot else None
+        return (
+            self.node_frame.snapshot.wal
+            if self.node_frame.fresh and self.node_frame.snapshot
+            else None
+        )
 
     @property
     def disk(self) -> DiskSnapshot | None:
         """The state of its watched files, if it is current."""
-        return self.part.disk if self.part.fresh else None
+        return self.node_frame.disk if self.node_frame.fresh else None
 
     def figure(self, name: str) -> int | None:
         """Return a number of `state`, if the node has reported it."""
-        return self.part.figure(name, self.view.group)
+        return self.node_frame.figure(name, self.view.group)
 
     @property
     def syncs(self) -> bool:
@@ -95,7 +102,7 @@ class Seen(NamedTuple):
     @property
     def lag_text(self) -> str:
         """Such as "needs 40 s to store"; empty for a node that is ready."""
-        return lag_text(self.frame, self.part.node, self.view.group)
+        return lag_text(self.frame, self.node_frame.node, self.view.group)
 
     @property
     def lags(self) -> bool:
@@ -106,11 +113,11 @@ class Seen(NamedTuple):
             return False
         limit_ms = LAGGING_MS + self.late_ms
         if self.frame.emulation and (leader := self.frame.leader(self.view.group)):
-            limit_ms += answer_ms(self.frame, leader, self.part.node)
+            limit_ms += answer_ms(self.frame, leader, self.node_frame.node)
         return self.lag.surely_ms > limit_ms
 
 
-def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
+def node_contexts(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, NodeContext]:
     """Gather what the cells of each node need."""
     standing = standings(frame, view.group)
     found = {}
@@ -118,27 +125,29 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
     commits: dict[int, int] = {}
     for part_frame in frame.by_part():
         part_commit = commit_index(part_frame, view.group) or 0
-        commits |= {part.node: part_commit for part in part_frame.nodes}
+        commits |= {node_frame.node: part_commit for node_frame in part_frame.nodes}
     late = frame.late(view.group)
-    charted = {part.node for part in frame.serving().nodes}  # the history has only their commits
-    for part in frame.nodes:
-        state = columns.proven_state(frame, part, view.group)
+    charted = {
+        node_frame.node for node_frame in frame.serving().nodes
+    }  # the history has only their commits
+    for node_frame in frame.nodes:
+        state = columns.proven_state(frame, node_frame, view.group)
         lag = None
-        if part.node in charted and part.node not in late:
-            index = part.figure("commit", view.group)
+        if node_frame.node in charted and node_frame.node not in late:
+            index = node_frame.figure("commit", view.group)
             if index is not None:
                 lag = picture.history.lag(index, view.group, picture.now_ms)
-        found[part.node] = Seen(
+        found[node_frame.node] = NodeContext(
             picture=picture,
             frame=frame,
             view=view,
-            part=part,
-            standing=standing[part.node],
+            node_frame=node_frame,
+            standing=standing[node_frame.node],
             state=state,
-            committed=commits[part.node],
-            late_ms=frame.late_ms(part),
+            committed=commits[node_frame.node],
+            late_ms=frame.late_ms(node_frame),
             lag=lag,
-            note=noted[part.node],
+            note=noted[node_frame.node],
         )
     return found
 
@@ -146,34 +155,37 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
 def is_slow(frame: ClusterFrame) -> bool:
     """Tell whether election timers run slowly enough to watch, as with `up --slow`."""
     return any(
-        part.snapshot is not None and part.snapshot.election_timeout_ns >= SLOW_TIMEOUT_NS
-        for part in frame.nodes
+        node_frame.snapshot is not None
+        and node_frame.snapshot.election_timeout_ns >= SLOW_TIMEOUT_NS
+        for node_frame in frame.nodes
     )
 
 
 def counts_entries(frame: ClusterFrame) -> bool:
     """Tell whether any node reports the entries of its log."""
-    return any(part.reported and part.reported.wal.entries for part in frame.nodes)
+    return any(
+        node_frame.reported and node_frame.reported.wal.entries for node_frame in frame.nodes
+    )
 
 
-def _age_style(seen: Seen) -> str:
+def _age_style(context: NodeContext) -> str:
     """Return the style of a node's values: dim if its status is old or late."""
-    return "text" if seen.part.fresh and not seen.late_ms else "dim"
+    return "text" if context.node_frame.fresh and not context.late_ms else "dim"
 
 
-def name(seen: Seen) -> Span:
+def name(context: NodeContext) -> Span:
     """The node's name, such as n1."""
-    return seen.frame.names(seen.part.node), "text"
+    return context.frame.names(context.node_frame.node), "text"
 
 
-def part_name(seen: Seen) -> Span:
+def part_name(context: NodeContext) -> Span:
     """The name of the system's part to which the node belongs, if the recipe has several parts."""
-    return part_of(seen.frame, seen.part.node), "text"
+    return part_of(context.frame, context.node_frame.node), "text"
 
 
-def region(seen: Seen) -> Span:
+def region(context: NodeContext) -> Span:
     """The node's emulated region, shortened."""
-    return short_region(seen.frame.hardware.region(seen.part.node)), "text"
+    return short_region(context.frame.hardware.region(context.node_frame.node)), "text"
 
 
 def short_region(name: str) -> str:
@@ -181,191 +193,205 @@ def short_region(name: str) -> str:
     return name if len(name) <= 12 else f"{name[:5]}…{name[-6:]}"
 
 
-def role(seen: Seen) -> Span:
+def role(context: NodeContext) -> Span:
     """The role, or what keeps the node from having one."""
-    return seen.standing.title, seen.standing.style
+    return context.standing.title, context.standing.style
 
 
-def note(seen: Seen) -> str:
+def note(context: NodeContext) -> str:
     """What stands beside the role, such as "deposed"; empty if the role says all."""
-    if seen.standing.role != "follower":
-        return seen.note
-    catch_up = seen.part.returning
+    if context.standing.role != "follower":
+        return context.note
+    catch_up = context.node_frame.returning
     if catch_up and catch_up.phase != WAITING:
-        return "catching up" if seen.note in ("", "behind", "snapshot") else seen.note
-    is_writing = seen.rates is not None and seen.rates.wal_bytes_per_s > 0
-    if seen.note in ("", "behind") and seen.lags and is_writing and not seen.lag_text:
+        return "catching up" if context.note in ("", "behind", "snapshot") else context.note
+    is_writing = context.rates is not None and context.rates.wal_bytes_per_s > 0
+    if context.note in ("", "behind") and context.lags and is_writing and not context.lag_text:
         return "catching up"
-    return seen.note
+    return context.note
 
 
-def noted_role(seen: Seen) -> Span:
+def noted_role(context: NodeContext) -> Span:
     """The role and its note."""
-    words, style = role(seen)
-    if seen.lag_text and seen.standing.role == "follower":
-        return seen.lag_text, style
-    return f"{words} {note(seen)}".rstrip(), style
+    words, style = role(context)
+    if context.lag_text and context.standing.role == "follower":
+        return context.lag_text, style
+    return f"{words} {note(context)}".rstrip(), style
 
 
-def notes(seen: Seen) -> Span:
+def notes(context: NodeContext) -> Span:
     """The column of notes: the progress of a catch-up, or else the role's note and a candidate's votes."""
-    catch_up = seen.part.returning
-    if catch_up and catch_up.phase != WAITING and note(seen) in ("", "catching up"):
+    catch_up = context.node_frame.returning
+    if catch_up and catch_up.phase != WAITING and note(context) in ("", "catching up"):
         return progress_text(catch_up, RETURN_NOTE_CELLS), "warn"
-    both = seen.lag_text or note(seen), columns.votes_note(seen.reading)
+    both = context.lag_text or note(context), columns.votes_note(context.reading)
     return ", ".join(filter(None, both)), "warn"
 
 
-def voted_for(seen: Seen) -> Span:
+def voted_for(context: NodeContext) -> Span:
     """The node that got this node's vote. A dead or frozen node keeps it, because it is on disk (Raft, Figure 2)."""
-    if seen.state is None:
+    if context.state is None:
         return UNKNOWN, "dim"
-    return (seen.frame.names(seen.state.vote) if seen.state.vote else UNKNOWN), _age_style(seen)
+    return (context.frame.names(context.state.vote) if context.state.vote else UNKNOWN), _age_style(
+        context
+    )
 
 
-def term(seen: Seen) -> Span:
+def term(context: NodeContext) -> Span:
     """The current term."""
-    if (number := seen.figure("term")) is None:
+    if (number := context.figure("term")) is None:
         return UNKNOWN, "dim"
-    return str(number), _age_style(seen)
+    return str(number), _age_style(context)
 
 
-def last(seen: Seen) -> Span:
+def last(context: NodeContext) -> Span:
     """The index of the last entry."""
-    return scaled(columns.LAST.of(seen.reading), 9), _age_style(seen)
+    return scaled(columns.LAST.of(context.reading), 9), _age_style(context)
 
 
-def commit(seen: Seen) -> Span:
+def commit(context: NodeContext) -> Span:
     """The commit index that the node knows."""
-    return scaled(columns.COMMIT.of(seen.reading), 9), _age_style(seen)
+    return scaled(columns.COMMIT.of(context.reading), 9), _age_style(context)
 
 
-def behind(seen: Seen) -> Span:
+def behind(context: NodeContext) -> Span:
     """How many entries the node's commit index is behind the group's.
 
     A late status would show a lag that may not exist. So it gives a number only if the lag is
     certain.
     """
-    entries = columns.BEHIND.of(seen.reading)
-    if entries is None or (seen.late_ms and not seen.lags):
+    entries = columns.BEHIND.of(context.reading)
+    if entries is None or (context.late_ms and not context.lags):
         return UNKNOWN, "dim"
-    return scaled(entries, 7), "warn" if entries and seen.lags else _age_style(seen)
+    return scaled(entries, 7), "warn" if entries and context.lags else _age_style(context)
 
 
-def behind_time(seen: Seen) -> Span:
+def behind_time(context: NodeContext) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
-    if seen.lag_text and (work_lag := seen.frame.lag(seen.part.node, seen.view.group)):
+    if context.lag_text and (
+        work_lag := context.frame.lag(context.node_frame.node, context.view.group)
+    ):
         # It may know the commit index, and yet need long to store or apply it.
         return f"{work_lag.ms // 1000}s", "warn"
-    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
+    if (
+        context.state is None
+        or not context.node_frame.knows("commit")
+        or (context.late_ms and not context.lags)
+    ):
         return UNKNOWN, "dim"
-    if columns.BEHIND.of(seen.reading) == 0:
-        return "0", _age_style(seen)
-    lag = seen.lag
+    if columns.BEHIND.of(context.reading) == 0:
+        return "0", _age_style(context)
+    lag = context.lag
     if lag is None:
         return UNKNOWN, "dim"
     sign = ">" if lag.at_least else "<"
     if lag.ms < 1000:
-        return f"{sign}{max(lag.ms, 1)}ms", _age_style(seen)
+        return f"{sign}{max(lag.ms, 1)}ms", _age_style(context)
     seconds = lag.ms / 1000
     if seconds >= 100:
         return f"{sign}{seconds:.0f}s", "warn"
     return f">{seconds:.1f}s" if lag.at_least else f"{seconds:.1f}s", "warn"
 
 
-def traffic(seen: Seen) -> Span:
+def traffic(context: NodeContext) -> Span:
     """Bytes per second from and to peers and clients."""
-    rates = seen.rates
-    if rates is None or seen.part.server:
+    rates = context.rates
+    if rates is None or context.node_frame.server:
         return UNKNOWN, "dim"
     both = (rates.received_bytes_per_s, rates.sent_bytes_per_s)
     return "/".join(map(short_byte_rate, both)), "text"
 
 
-def replies(seen: Seen) -> Span:
+def replies(context: NodeContext) -> Span:
     """Replies to clients per second, without errors."""
-    rate = seen.rates.acks_per_s if seen.rates and not seen.part.server else None
+    rate = context.rates.acks_per_s if context.rates and not context.node_frame.server else None
     return scaled(rate, 9), "text"
 
 
-def wal_rate(seen: Seen) -> Span:
+def wal_rate(context: NodeContext) -> Span:
     """MB per second written to the logs, or to all files if they are watched."""
-    if seen.rates is None:
+    if context.rates is None:
         return UNKNOWN, "dim"
-    return columns.WAL_RATE.text(seen.reading), "strong"
+    return columns.WAL_RATE.text(context.reading), "strong"
 
 
-def fsyncs(seen: Seen) -> Span:
+def fsyncs(context: NodeContext) -> Span:
     """Fsyncs per second."""
-    return scaled(columns.FSYNCS.of(seen.reading), 5), "text"
+    return scaled(columns.FSYNCS.of(context.reading), 5), "text"
 
 
-def per_fsync(seen: Seen) -> Span:
+def per_fsync(context: NodeContext) -> Span:
     """Entries per fsync in the last second. Without an fsync in that second, the last known value is shown dim."""
-    value = columns.PER_FSYNC.of(seen.reading)
+    value = columns.PER_FSYNC.of(context.reading)
     style = "strong"
-    if value is None and seen.rates and (last := seen.picture.history.at(seen.picture.now_ms)):
-        value = last.entries_per_fsync(seen.part.node)
+    if (
+        value is None
+        and context.rates
+        and (last := context.picture.history.at(context.picture.now_ms))
+    ):
+        value = last.entries_per_fsync(context.node_frame.node)
         style = "dim"
     return (decimal(value, 1) if value is None or value < 99.95 else scaled(value, 6)), style
 
 
-def latencies(seen: Seen) -> Span:
+def latencies(context: NodeContext) -> Span:
     """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
-    if not seen.part.fresh or (times_ns := seen.part.fsync_times_ns) is None:
+    if not context.node_frame.fresh or (times_ns := context.node_frame.fsync_times_ns) is None:
         return UNKNOWN, "dim"
     p50, p99 = (ns / 1e6 for ns in times_ns)
-    is_slow_by_design = seen.frame.emulation and seen.frame.hardware.disk(seen.part.node)
+    is_slow_by_design = context.frame.emulation and context.frame.hardware.disk(
+        context.node_frame.node
+    )
     style = "warn" if p99 > P99_WARN_MS and not is_slow_by_design else "text"
-    style = style if seen.syncs else "dim"
+    style = style if context.syncs else "dim"
     return f"{short_number(p50)}/{short_number(p99)}", style
 
 
-def median_sync(seen: Seen) -> Span:
+def median_sync(context: NodeContext) -> Span:
     """The median latency of an fsync, in ms."""
-    text, style = latencies(seen)
+    text, style = latencies(context)
     return text.partition("/")[0], style
 
 
-def bytes_per_fsync(seen: Seen) -> Span:
+def bytes_per_fsync(context: NodeContext) -> Span:
     """What a watched node wrote in the last second, divided by its syncs."""
-    rates = seen.rates.disk if seen.rates else None
+    rates = context.rates.disk if context.rates else None
     if rates is None or rates.bytes_per_fsync is None:
         return UNKNOWN, "dim"
     return byte_size(rates.bytes_per_fsync), "strong"
 
 
-def unsynced(seen: Seen) -> Span:
+def unsynced(context: NodeContext) -> Span:
     """The bytes that a power cut would take from a watched node now."""
-    if seen.disk is None:
+    if context.disk is None:
         return UNKNOWN, "dim"
-    if seen.disk.doubt:
+    if context.disk.doubt:
         return "unsure", "warn"
-    return byte_size(seen.disk.unsynced_bytes), "text"
+    return byte_size(context.disk.unsynced_bytes), "text"
 
 
-def cpu(seen: Seen) -> Span:
+def cpu(context: NodeContext) -> Span:
     """Per cent of one core."""
-    return columns.CPU.text(seen.reading), "text"
+    return columns.CPU.text(context.reading), "text"
 
 
-def rss(seen: Seen) -> Span:
+def rss(context: NodeContext) -> Span:
     """Resident memory in MB."""
-    return columns.MEMORY.text(seen.reading), "text"
+    return columns.MEMORY.text(context.reading), "text"
 
 
-def timer(seen: Seen) -> Span:
+def timer(context: NodeContext) -> Span:
     """The time left on the election timer, as a bar. A leader shows "beats", and a quiescent node "quiet"."""
-    state = seen.state
-    share = seen.part.timer_share(seen.view.group)
-    if state is None or not seen.part.fresh:
+    state = context.state
+    share = context.node_frame.timer_share(context.view.group)
+    if state is None or not context.node_frame.fresh:
         return UNKNOWN, "dim"
     if state.quiescent:
         return "quiet", "dim"  # "quiescent" does not fit
     if share is None:
         return "beats" if state.role == "leader" else UNKNOWN, "dim"
     filled = round(share * TIMER_CELLS)
-    if not is_slow(seen.frame):
+    if not is_slow(context.frame):
         return "▓" * filled + "░" * (TIMER_CELLS - filled), "dim"
     seconds = state.timer_ns / 1e9
     left = f"{seconds:.1f}s" if seconds < 9.95 else f"{seconds:3.0f}s"
@@ -374,35 +400,35 @@ def timer(seen: Seen) -> Span:
     return f"{'█' * filled}{'░' * (cells - filled)} {left}", "warn" if seconds < 1 else "text"
 
 
-def clock(seen: Seen) -> Span:
+def clock(context: NodeContext) -> Span:
     """How far faults have put the node's clock ahead or behind."""
-    if seen.part.snapshot is None:
+    if context.node_frame.snapshot is None:
         return UNKNOWN, "dim"
-    seconds = seen.part.snapshot.clock_offset_ns / 1e9
+    seconds = context.node_frame.snapshot.clock_offset_ns / 1e9
     if not seconds:
         return "0.0s", "dim"
     return f"{seconds:+.1f}s" if abs(seconds) < 99.9 else f"{seconds / 60:+.0f}m", "warn"
 
 
-def process(seen: Seen) -> Span:
+def process(context: NodeContext) -> Span:
     """From the kernel: the process id, or what ended the process."""
-    part = seen.part
-    process = seen.part.process
+    node_frame = context.node_frame
+    process = context.node_frame.process
     if process.state in PROCESSES:
         return ending(process) or UNKNOWN, process_standing(process).style
     pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none
-    return pid, "dim" if part.fresh else "stale"
+    return pid, "dim" if node_frame.fresh else "stale"
 
 
-def _traffic_cell(column: Column, seen: Seen) -> Span:
+def _traffic_cell(column: Column, context: NodeContext) -> Span:
     """The value of a column about clients, packets or devices. Errors and dropped packets get a warning's style."""
-    if (value := column.of(seen.reading)) is None:
+    if (value := column.of(context.reading)) is None:
         return UNKNOWN, "dim"
     text = short_number(value) if column is columns.LATENCY else scaled(value, 6)
     return text, "warn" if value and column in (columns.ERRORS, columns.DROPPED) else "text"
 
 
-CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
+CELLS: Final[Mapping[Column, Callable[[NodeContext], Span]]] = {
     columns.NODE: name, columns.PART: part_name, columns.ROLE: role, columns.PROCESS: process, columns.TERM: term,
     columns.VOTE: voted_for, columns.LAST: last, columns.COMMIT: commit, columns.BEHIND: behind,
     columns.TIME_BEHIND: behind_time, columns.WAL_RATE: wal_rate, columns.PER_FSYNC: per_fsync, columns.FSYNCS: fsyncs,

@@ -84,7 +84,7 @@ def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the last events as short sentences, in a box of exactly `size`.
 
-    Refused votes are left out once their election is decided, and a node's health during a return once that has ended.
+    Refused votes are left out once their election is decided, and a node's health during a catch-up once that has ended.
     A list, a filter or a lesson gets all details.
     """
     if view.chosen is not None or view.filter or view.slide or not picture.events:
@@ -160,7 +160,9 @@ def _is_of_finished_catch_up(event: Event, picture: Picture) -> bool:
     """Tell whether an event reports a node's health during a catch-up that has since ended well."""
     if (frame := picture.frame) is None or event.kind not in ("hindered", "healed"):
         return False
-    catch_up = next((part.way_back for part in frame.nodes if part.node == event.node), None)
+    catch_up = next(
+        (node_frame.way_back for node_frame in frame.nodes if node_frame.node == event.node), None
+    )
     if catch_up is None or not catch_up.is_over or frame.obstacle(catch_up.node):
         return False
     return 0 <= event.unix_ms - catch_up.began_unix_ms <= 1000 * catch_up.seconds + STEP_SLACK_MS

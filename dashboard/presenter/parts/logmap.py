@@ -72,13 +72,13 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     leader = frame.leader(view.group)
     standing = standings(frame, view.group)
     leader_state = None if leader is None else frame.node(leader).group(view.group)
-    for part in nodes:
-        sign, _, style = standing[part.node]
-        state = proven_state(frame, part, view.group) if part.knows("commit") else None
-        name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
-        log_spans = _log(frame, part, state, leader_state, scale)
+    for node_frame in nodes:
+        sign, _, style = standing[node_frame.node]
+        state = proven_state(frame, node_frame, view.group) if node_frame.knows("commit") else None
+        name = ((f" {sign}", style), (f" {frame.names(node_frame.node):<4}", "text"))
+        log_spans = _log(frame, node_frame, state, leader_state, scale)
         log = fit(log_spans, log_width if first_indexes else log_width + 1)
-        rows.append((*name, *log, (first_indexes.get(part.node, ""), "dim")))
+        rows.append((*name, *log, (first_indexes.get(node_frame.node, ""), "dim")))
     return box(title, rows, size.width, size.height)
 
 
@@ -100,7 +100,11 @@ def _legend(frame: ClusterFrame, nodes: Sequence[NodeFrame], scale: _Scale, room
 
 def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
     """Name the first index of each log. A node whose log ends before the leader's begins needs a snapshot."""
-    starts = {x.node: state.start for x in frame.nodes if (state := x.last_group(group))}
+    starts = {
+        node_frame.node: state.start
+        for node_frame in frame.nodes
+        if (state := node_frame.last_group(group))
+    }
     if not (frame.kind.reports_log and any(starts.values())):
         return {}
     return {node: f" first index {scaled(start + 1, 7)} " for node, start in starts.items()}
@@ -114,7 +118,9 @@ def term_at(state: GroupSnapshot, index: int) -> int | None:
 
 def _scale(picture: Picture, frame: ClusterFrame, group: int, cells: int) -> _Scale:
     """Choose a part that ends at the newest entry and shows the differences between the nodes."""
-    states = [state for part in frame.nodes if (state := part.last_group(group)) is not None]
+    states = [
+        state for node_frame in frame.nodes if (state := node_frame.last_group(group)) is not None
+    ]
     if not states:
         return _Scale(1, 1, cells)
     newest = max(state.last for state in states)
@@ -151,7 +157,7 @@ def _ruler(scale: _Scale, inner: int) -> Row:
 
 def _log(
     frame: ClusterFrame,
-    part: NodeFrame,
+    node_frame: NodeFrame,
     state: GroupSnapshot | None,
     leader_state: GroupSnapshot | None,
     scale: _Scale,
@@ -161,9 +167,9 @@ def _log(
         return [("– no report", "dim")]
     if state.last < scale.first:
         return [(f"← ends at {count(state.last)}" if state.last else "empty", "dim")]
-    if not part.fresh or is_outdated(frame, part, state):
+    if not node_frame.fresh or is_outdated(frame, node_frame, state):
         return [("".join(text for text, _ in _cells(state, None, scale)), "dim")]
-    return merged(_cells(state, _peer(leader_state, part.node), scale))
+    return merged(_cells(state, _peer(leader_state, node_frame.node), scale))
 
 
 def _peer(leader_state: GroupSnapshot | None, node: int) -> PeerSnapshot | None:

@@ -1,6 +1,8 @@
 """The table of nodes, in full and in brief: what each node reports beside what the kernel says.
 
 Each column has a rank, and a narrow screen shows only the columns with the lowest ranks.
+
+A `NodeContext` is one node at the shown moment.
 """
 
 from collections.abc import Sequence
@@ -18,7 +20,7 @@ from cluster.emulator.status.symbols import event_sign, has_roles
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import BLOCKS, nice_ceiling, sparkline
-from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen, is_slow, seen_by_node
+from dashboard.presenter.parts.cells import TIMER_WIDTH, NodeContext, is_slow, node_contexts
 from dashboard.presenter.text import (
     Align,
     Row,
@@ -64,9 +66,9 @@ class _Column:
         """The column's title, in two lines if it has such a form."""
         return self.of.lines or self.of.title
 
-    def cell(self, seen: Seen) -> Span:
+    def cell(self, context: NodeContext) -> Span:
         """Return this column's text and style for a node."""
-        return cells.notes(seen) if self.of is _NOTES else cells.CELLS[self.of](seen)
+        return cells.notes(context) if self.of is _NOTES else cells.CELLS[self.of](context)
 
 
 def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple[Row, ...]:
@@ -75,15 +77,19 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
     inner = size.width - 2 if boxed else size.width
-    seen = seen_by_node(picture, frame, view)
-    columns, spark = _chosen(inner, frame, max(len(cells.notes(node)[0]) for node in seen.values()))
+    contexts = node_contexts(picture, frame, view)
+    columns, spark = _chosen(
+        inner, frame, max(len(cells.notes(node)[0]) for node in contexts.values())
+    )
     rows = _titles(columns, spark, inner)
     past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
     ceiling = _ceiling(past)
     shown = nodes_shown(frame, view, size.height - (4 if boxed else 3))
-    for part in shown:
-        values = [sample.applied_per_s(part.node) for sample in past]
-        rows.append(_row(seen[part.node], columns, sparkline(values, ceiling, len(past)), inner))
+    for node_frame in shown:
+        values = [sample.applied_per_s(node_frame.node) for sample in past]
+        rows.append(
+            _row(contexts[node_frame.node], columns, sparkline(values, ceiling, len(past)), inner)
+        )
     title: list[Span] = [("Nodes", "title")]
     if len(shown) < len(frame.nodes):
         title += [(f"  {frame.names(shown[0].node)}-{frame.names(shown[-1].node)} shown", "dim")]
@@ -101,7 +107,7 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
 
 
 def fault_spans(faults: Sequence[FaultTruth], room: int) -> list[Span]:
-    """Name the standing faults, newest first, and count those that do not fit.
+    """Name the active faults, newest first, and count those that do not fit.
 
     Many faults, such as those of clients, change no cell of the table.
     """
@@ -131,14 +137,14 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     cell = _brief_width(frame, size)
     rows: list[Row] = []
     per_row = max(1, size.width // cell)
-    seen = seen_by_node(picture, frame, view)
+    contexts = node_contexts(picture, frame, view)
     for start in range(0, len(frame.nodes), per_row):
         spans: list[Span] = []
-        for part in listed(frame)[start : start + per_row]:
-            words = _brief(seen[part.node], cell)
-            style = seen[part.node].standing.style
+        for node_frame in listed(frame)[start : start + per_row]:
+            words = _brief(contexts[node_frame.node], cell)
+            style = contexts[node_frame.node].standing.style
             text: Row = ((clip(words, cell - 1).ljust(cell - 1), style),)
-            spans += [*highlighted(text, when=part.node == view.selected), (" ", "text")]
+            spans += [*highlighted(text, when=node_frame.node == view.selected), (" ", "text")]
         rows.append(fit(spans, size.width))
     blank = fit([], size.width)
     return (*rows, *[blank] * size.height)[: size.height]
@@ -155,18 +161,18 @@ def _brief_width(frame: ClusterFrame, size: Size) -> int:
     return _BRIEF_CELLS_MIN
 
 
-def _brief(seen: Seen, cell: int) -> str:
+def _brief(context: NodeContext, cell: int) -> str:
     """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
-    sign = seen.standing.sign
-    word = seen.standing.note or seen.standing.role
-    share = seen.part.timer_share(seen.view.group) if is_slow(seen.frame) else None
+    sign = context.standing.sign
+    word = context.standing.note or context.standing.role
+    share = context.node_frame.timer_share(context.view.group) if is_slow(context.frame) else None
     bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
     if cell >= WORD_CELLS:
-        return f"{sign} {seen.frame.names(seen.part.node)}{bar} {word}"
-    words = f"{sign} {seen.frame.names(seen.part.node)}{bar}"
+        return f"{sign} {context.frame.names(context.node_frame.node)}{bar} {word}"
+    words = f"{sign} {context.frame.names(context.node_frame.node)}{bar}"
     if len(words) < cell or not bar:
         return words
-    return f"{sign}{seen.frame.names.digit(seen.part.node)}{bar}"
+    return f"{sign}{context.frame.names.digit(context.node_frame.node)}{bar}"
 
 
 def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Column], int]:
@@ -183,7 +189,9 @@ def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Col
         columns.insert(2, _Column(_NOTES, min(note_cells, room), notes_rank, "left"))
     if part_width := max((len(system_part.name) for system_part in frame.parts), default=0):
         columns.insert(1, _Column(declared.PART, max(4, part_width), 0, "left"))
-    if any(part.snapshot and part.snapshot.clock_offset_ns for part in frame.nodes):
+    if any(
+        node_frame.snapshot and node_frame.snapshot.clock_offset_ns for node_frame in frame.nodes
+    ):
         columns.append(_Column(declared.CLOCK, 6, 1))
     for rank in range(_RANK_MAX, -1, -1):
         used = 2 + sum(column.width + 1 for column in columns)
@@ -211,7 +219,7 @@ def _guest_columns(frame: ClusterFrame) -> list[_Column]:
 
 
 def _with_watched_disks(columns: list[_Column], frame: ClusterFrame) -> list[_Column]:
-    """Put the figures of all files in the place of the log's."""
+    """Put the metrics of all files in the place of the log's."""
     of_logs = declared.WAL_RATE, declared.PER_FSYNC, declared.FSYNCS, declared.FSYNC_TIMES
     place = next(index for index, column in enumerate(columns) if column.of in of_logs)
     rest = [column for column in columns[place:] if column.of not in of_logs]
@@ -233,12 +241,12 @@ def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
     return [fit([(" ".join(titles), "dim")], inner) for titles in (upper, lower)]
 
 
-def _row(seen: Seen, columns: list[_Column], spark: str, inner: int) -> Row:
+def _row(context: NodeContext, columns: list[_Column], spark: str, inner: int) -> Row:
     """Return a node's row: the cursor, its value in each column, and its small chart."""
-    chosen = seen.part.node == seen.view.selected
+    chosen = context.node_frame.node == context.view.selected
     spans: list[Span] = [("▸ " if chosen else "  ", "cursor")]
     for column in columns:
-        text, style = column.cell(seen)
+        text, style = column.cell(context)
         spans += [(_aligned(clip(text, column.width), column), style), (" ", "text")]
     return highlighted(fit([*spans, (spark, "spark")], inner), when=chosen)
 
@@ -291,7 +299,7 @@ _OF_DISKS: Final = (
 
 def map_summary(frame: ClusterFrame) -> str:
     """Summarize the replicated map for the table's title: "[d] keys 120 · watches 2 · leases 0"; empty if unknown."""
-    maps = [found for part in frame.nodes if (found := _map_of(part))]
+    maps = [found for node_frame in frame.nodes if (found := _map_of(node_frame))]
     if not maps:
         return ""
     leader = frame.leader()
@@ -305,6 +313,10 @@ def map_summary(frame: ClusterFrame) -> str:
     )
 
 
-def _map_of(part: NodeFrame) -> MapSnapshot | None:
+def _map_of(node_frame: NodeFrame) -> MapSnapshot | None:
     """Return the metrics of a node's map; None if it has none, or if its status is old."""
-    return part.snapshot.map if part.fresh and part.snapshot and part.snapshot.map.engine else None
+    return (
+        node_frame.snapshot.map
+        if node_frame.fresh and node_frame.snapshot and node_frame.snapshot.map.engine
+        else None
+    )

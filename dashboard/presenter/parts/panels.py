@@ -1,4 +1,7 @@
-"""What the pages have in common: tables, labelled values, and advice where there is nothing to show."""
+"""What the pages have in common: tables, labelled values, and advice where there is nothing to show.
+
+A row is a tuple of spans, and a span is (text, style name).
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -1,4 +1,7 @@
-"""The first screen, with its list of events."""
+"""The first screen, with its list of events.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from typing import Final

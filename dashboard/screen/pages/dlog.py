@@ -1,4 +1,7 @@
-"""The distributed logs."""
+"""The distributed logs.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from typing import Final
 

@@ -1,4 +1,7 @@
-"""The table of Raft groups."""
+"""The table of Raft groups.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from typing import Final

@@ -1,4 +1,7 @@
-"""The help, which explains the page from which it was opened."""
+"""The help, which explains the page from which it was opened.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from functools import partial

@@ -1,4 +1,7 @@
-"""The laboratory: knobs beside the live figures."""
+"""The laboratory: knobs beside the live metrics.
+
+A knob is a setting of the running cluster. `deck` is the controller: the state that all pages share.
+"""
 
 import re
 from dataclasses import replace

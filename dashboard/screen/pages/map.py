@@ -1,11 +1,14 @@
-"""The keys of the replicated map."""
+"""The keys of the replicated map.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt
 from dashboard.screen.keys import Key, PageSpec, paging, scroll
@@ -18,11 +21,11 @@ class _Reader:
     def __init__(self, data_dir: Path) -> None:
         self._keys = MapKeys(data_dir)
 
-    def poll(self, deck: Deck) -> Beside | None:
+    def poll(self, deck: Deck) -> PageInputs | None:
         """Return the newest listing; None while the past is shown, so that the last listing stays."""
         if deck.view.mode != "live":
             return None
-        return Beside(listing=self._keys.listing(deck.view.selected, deck.view.prefix))
+        return PageInputs(listing=self._keys.listing(deck.view.selected, deck.view.prefix))
 
     def close(self) -> None:
         self._keys.close()
@@ -48,7 +51,7 @@ def _back(deck: Deck) -> None:
 
 def _has_content(deck: Deck) -> bool:
     """Tell whether the page deserves a tab: some node has keys, watches or leases."""
-    reports = (part.reported for part in deck.frame.nodes) if deck.frame else ()
+    reports = (node_frame.reported for node_frame in deck.frame.nodes) if deck.frame else ()
     return any(
         report and (report.map.keys or report.map.watchers or report.map.leases)
         for report in reports

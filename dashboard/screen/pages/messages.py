@@ -1,4 +1,8 @@
-"""The page of messages: what it shows, and its keys."""
+"""The page of messages: what it shows, and its keys.
+
+A held message waits until the user delivers or drops it. A verb is an `Action` of the fault table, such as
+kill or net-isolate. `deck` is the controller: the state that all pages share.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -22,7 +26,7 @@ from dashboard.presenter.pages.messages.page import (
 )
 from dashboard.presenter.pages.messages.sequence import Line, lines_of
 from dashboard.presenter.pages.ring.flights import current
-from dashboard.presenter.pages.ring.news import wants_traffic
+from dashboard.presenter.pages.ring.news import shows_each_message
 from dashboard.presenter.view import MessageView
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt
@@ -35,7 +39,7 @@ from dashboard.sources.messages import newest
 RECORDS_LATE_MS: Final = 300
 """A record reaches the screen after one status of its node and one poll of the source."""
 LOGS_EVERY_MS: Final = 500
-"""At full speed, the stage's figures and logs change only so often. To paint them ten times a second costs too much CPU."""
+"""At full speed, the ring page's metrics and logs change only so often. To paint them ten times a second costs too much CPU."""
 
 
 class Messages:
@@ -86,18 +90,18 @@ class Messages:
         if self._shown is None or self._shown[0] != inputs:
             self._shown = inputs, self._make_traffic()
         _, traffic = self._shown
-        earlier = self.stage_frame if wants_traffic(frame) else None
+        earlier = self.ring_frame if shows_each_message(frame) else None
         return traffic._replace(until_ms=earlier.unix_ms if earlier else None)
 
     @property
-    def stage_frame(self) -> ClusterFrame | None:
+    def ring_frame(self) -> ClusterFrame | None:
         """An earlier frame that the whole screen shows while the ring is open; None for the present one."""
         frame = self._deck.frame
         view = self._deck.view
         now_ms = self._deck.time.now_ms
         if frame is None or view.page != "ring" or view.mode != "live":
             return None
-        if wants_traffic(frame):
+        if shows_each_message(frame):
             return self._deck.source.at(now_ms - RECORDS_LATE_MS)
         steady = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS)
         is_same = steady is not None and _roles(steady, view.group) == _roles(frame, view.group)
@@ -140,7 +144,7 @@ class Messages:
             records = current(records, self._deck.time.now_ms * 1_000)
         records = named(records, frame.names)
         names = names_in(records)
-        known = [*names, *(self._deck.names(part.node) for part in frame.nodes)]
+        known = [*names, *(self._deck.names(node_frame.node) for node_frame in frame.nodes)]
         found, unmatched = matching(records, view.messages.only, known, view.group)
         if view.page == "ring":
             return Traffic(write=words, records=found)
@@ -160,7 +164,9 @@ class Messages:
         if self._deck.view.mode != "live":
             return merged(records, as_of(kept, self._deck.time.now_ms))
         numbers = {record.sequence for record in kept}
-        again = (structs.replace(r, family="") for r in records if r.sequence in numbers)
+        again = (
+            structs.replace(record, family="") for record in records if record.sequence in numbers
+        )
         records = merged(records, kept, again)
         self._carriers = entry, carriers(records, write)
         return records
@@ -255,7 +261,11 @@ class Messages:
     def _held(self) -> list[MessageRecord]:
         """Return the held messages that the user has not yet delivered or dropped."""
         records = self.traffic.records
-        return [r for r in records if r.fate == "held" and r.sequence not in self._handled]
+        return [
+            record
+            for record in records
+            if record.fate == "held" and record.sequence not in self._handled
+        ]
 
     def on_chosen(self, name: str, key: str) -> None:
         """Run a verb on the selected held message, or say what is missing."""
@@ -304,7 +314,7 @@ class Messages:
 
 def _roles(frame: ClusterFrame, group: int) -> object:
     """Return a value that changes with the roles, terms and faults, which the ring must show without delay."""
-    terms = [part.figure("term", group) for part in frame.nodes]
+    terms = [node_frame.figure("term", group) for node_frame in frame.nodes]
     return standings(frame, group), terms, [fault.number for fault in frame.faults]
 
 

@@ -1,6 +1,8 @@
 """The page of one node, with three panes: its details, its links, and the overview.
 
 It has no tab, because it opens from the node's row.
+
+`deck` is the controller: the state that all pages share.
 """
 
 from collections.abc import Callable
@@ -10,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from dashboard.presenter.pages.node_panes import pane_at
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.presenter.view import TABS, Size
 from dashboard.screen.deck import Deck
 from dashboard.screen.file_reader import FileReader
@@ -21,11 +23,11 @@ from dashboard.sources.node_files import read_node_files
 def _reader(data_dir: Path) -> FileReader:
     """Return the reader of the selected node's files, threads and output."""
 
-    def job(deck: Deck) -> Callable[[], Beside]:
+    def job(deck: Deck) -> Callable[[], PageInputs]:
         node = deck.view.selected
-        part = deck.frame.node(node) if deck.frame else None
-        pid = part.process.pid if part and not part.process.host else None
-        return lambda: Beside(node_files=read_node_files(node, pid, data_dir))
+        node_frame = deck.frame.node(node) if deck.frame else None
+        pid = node_frame.process.pid if node_frame and not node_frame.process.host else None
+        return lambda: PageInputs(node_files=read_node_files(node, pid, data_dir))
 
     return FileReader(job)
 

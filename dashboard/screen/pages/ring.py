@@ -1,4 +1,7 @@
-"""The stage: the ring and the logs. It has the speed control, and those keys of the page of messages that need no selected line."""
+"""The ring page: the ring and the logs. It has the speed control, and those keys of the page of messages that need no selected line.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from typing import Final

@@ -1,11 +1,14 @@
-"""An SQL query over logs and telemetry."""
+"""An SQL query over logs and telemetry.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from cluster.emulator.status import dlog
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt
 from dashboard.screen.keys import Key, PageSpec, paging, scroll
@@ -18,10 +21,10 @@ class _Reader:
     def __init__(self, data_dir: Path) -> None:
         self._queries = Queries(data_dir)
 
-    def poll(self, deck: Deck) -> Beside | None:
+    def poll(self, deck: Deck) -> PageInputs | None:
         """Return the newest answer; None while the past is shown."""
         view = deck.view
-        return Beside(answer=self._queries.answer(view.query)) if view.mode == "live" else None
+        return PageInputs(answer=self._queries.answer(view.query)) if view.mode == "live" else None
 
     def close(self) -> None:
         self._queries.close()

@@ -1,4 +1,7 @@
-"""The WAL microscope. `View.scroll` counts frames back from the sought one, or else from the newest."""
+"""The WAL microscope. `View.scroll` counts frames back from the sought one, or else from the newest.
+
+`deck` is the controller: the state that all pages share.
+"""
 
 import re
 from collections.abc import Callable
@@ -7,7 +10,7 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from dashboard.presenter.view import Sought
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt
@@ -21,13 +24,13 @@ def _reader(data_dir: Path) -> FileReader:
     """Return the reader of the selected node's WAL. It keeps its place until another node is selected."""
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
-    def job(deck: Deck) -> Callable[[], Beside]:
+    def job(deck: Deck) -> Callable[[], PageInputs]:
         _go_to_write(deck)
         view = deck.view
         status = deck.frame
         microscope = microscope_of(view.selected)
         is_held = view.scroll != 0
-        return lambda: Beside(sight=microscope.read(status, view.sought, is_held=is_held))
+        return lambda: PageInputs(sight=microscope.read(status, view.sought, is_held=is_held))
 
     return FileReader(job)
 
@@ -46,7 +49,7 @@ def _go_to_write(deck: Deck) -> None:
 
 def _move(deck: Deck, step: int) -> None:
     """Move the selection by `step` frames, but not beyond the listed ones."""
-    if (sight := deck.beside.sight) is not None and sight.frames:
+    if (sight := deck.page_inputs.sight) is not None and sight.frames:
         chosen = sight.chosen(deck.view.scroll - step)
         deck.view = replace(deck.view, scroll=sight.chosen(0) - chosen)
 

@@ -12,7 +12,7 @@ from dashboard.course.catalogue import find
 from dashboard.course.lesson import load, uses
 from dashboard.presenter.pages.lab.effects import ALL_FIGURES
 from dashboard.presenter.pages.messages.page import Traffic
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Measured, Size, Slide, View
 from tests.dashboard.log_scenes import append, cluster, record
 from tests.dashboard.scenes import START_MS, picture_of
@@ -48,7 +48,7 @@ def test_no_text_uses_a_term_before_the_step_that_explains_it():
 def test_the_stage_of_a_busy_cluster_shows_only_the_terms_so_far(size):
     picture = picture_of([cluster(3, contents=("x←1", "x←2", "x←3"))])
     beat = record(2, "n1", "n2", "Heartbeat", "held", term=4, commit=1)
-    beside = Beside(traffic=Traffic(records=[append(1, "n2", "held"), beat]))
+    beside = PageInputs(traffic=Traffic(records=[append(1, "n2", "held"), beat]))
     for steps in range(1, len(LESSON.step) + 1):
         slide = Slide("", "", (), large=True, unknown=LESSON.unknown_after(steps))
         text = screen_text(compose(picture, View().with_slide(slide), size, beside))
@@ -63,7 +63,7 @@ def test_the_laboratory_shows_the_figures_that_the_caption_has_measured():
     others = (1,) * (len(ALL_FIGURES) - 2)
     figures = Measured(START_MS, START_MS + 9_000, (1234, 7.5, *others), (567, 1.5, *others))
     slide = Slide("", "", (), page="lab", measured=(figures,))
-    text = screen_text(compose(picture, View().with_slide(slide), Size(120, 36), Beside()))
+    text = screen_text(compose(picture, View().with_slide(slide), Size(120, 36), PageInputs()))
     assert re.search(r"writes per second +1,234 → +567 ", text)
     assert re.search(r"latency, median +7.5 → +1.5 ms", text)
 

@@ -12,7 +12,7 @@ from dashboard.course import experiments
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Lesson, Step
 from dashboard.course.write_experiments import figures_of
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Measured, Size, Slide, View
 from dashboard.screen.slide_show import SlideShow
 from node.system import features
@@ -30,7 +30,7 @@ PRINTED = Measured(START_MS, START_MS + 1_000, None, ())
 def laboratory(measured, events=(), **fields):
     picture = replace(picture_of([replace(cluster(3), **fields)]), events=events)
     slide = Slide("", "", (), page="lab", measured=measured)
-    return screen_text(compose(picture, View().with_slide(slide), Size(80, 24), Beside()))
+    return screen_text(compose(picture, View().with_slide(slide), Size(80, 24), PageInputs()))
 
 
 def test_a_slide_has_only_the_figures_of_its_own_result(tmp_path, monkeypatch):

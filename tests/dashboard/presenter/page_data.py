@@ -6,7 +6,7 @@ from cluster.emulator.status.write_time import WriteTime
 from cluster.operate.wal_entries import Decoded, Fate
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, Tail, WalSight
-from dashboard.presenter.screen import Beside
+from dashboard.presenter.screen import PageInputs
 from node.kv import commands
 from node.kv.actions import action_of
 from node.status.metrics import WalSnapshot
@@ -46,4 +46,4 @@ def wal_sight(**changes) -> WalSight:
     return WalSight(**values)
 
 
-BESIDE = Beside(node_files=DOSSIER, sight=wal_sight())
+BESIDE = PageInputs(node_files=DOSSIER, sight=wal_sight())

@@ -10,7 +10,7 @@ from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.figures import figures_of
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.knobs import TUNED, Knobs, LoadFigures
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.dlog.status import DlogSnapshot
 from node.status.metrics import MapSnapshot
@@ -24,7 +24,7 @@ def frames(scene="healthy", nodes=3):
 
 
 def shown(film, size=SMALL, **view):
-    return screen_text(compose(picture_of(film), View(**view), size, Beside()))
+    return screen_text(compose(picture_of(film), View(**view), size, PageInputs()))
 
 
 def each_node(frame, change):

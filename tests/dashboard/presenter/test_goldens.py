@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import width_of
 from dashboard.presenter.view import Size
 from tests.dashboard.scenes import SCENES, frames_of, picture_of, view_of
@@ -27,7 +27,7 @@ def last_picture(scene: str, nodes: int):
 
 def screen_of(scene: str, nodes: int, size: Size, *, ascii_only: bool = False, page="main") -> str:
     view = view_of(scene, page=page)
-    rows = compose(last_picture(scene, nodes), view, size, Beside())
+    rows = compose(last_picture(scene, nodes), view, size, PageInputs())
     assert len(rows) == size.height
     assert {width_of(row) for row in rows} == {size.width}
     return screen_text(rows, ascii_only=ascii_only)

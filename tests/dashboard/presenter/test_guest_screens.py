@@ -47,7 +47,7 @@ def guest_rig(monkeypatch):
 
 def shown(rig, size=SIZES[1]):
     controller = rig.controller
-    return screen_text(compose(controller.picture, controller.view, size, controller.beside))
+    return screen_text(compose(controller.picture, controller.view, size, controller.page_inputs))
 
 
 def record(number, kind, body, receiver="", *, other=None, **values):

@@ -8,7 +8,7 @@ from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.status.regions import dangers
 from dashboard.presenter.chrome.terms import terms_on
 from dashboard.presenter.pages.links import link_cell
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.status.metrics import LinkSnapshot
 from tests.dashboard.presenter.page_data import TIME
@@ -29,7 +29,7 @@ def test_bars_limit_and_distances_fit_the_screen(nodes, size):
         "lab": (*limit, " NIC  "),
         "ring": ("86 ms", "162 ms", "223 ms", "asia"),
     }.items():
-        text = screen_text(compose(picture, View(page=page), size, Beside()))
+        text = screen_text(compose(picture, View(page=page), size, PageInputs()))
         assert [x for x in ("EMULATED", *expected) if x not in text] == [], text
 
 
@@ -40,7 +40,7 @@ def test_an_arrow_turns_only_the_rate_of_a_disk():
 
 def test_the_help_explains_the_words_of_hardware():
     picture = picture_of(emulated([{"sent": 1}] * 3, regions="us,eu"))
-    text = screen_text(compose(picture, View(), Size(120, 36), Beside()))
+    text = screen_text(compose(picture, View(), Size(120, 36), PageInputs()))
     labels = {term.label for term in terms_on("main", text)}
     assert labels >= {"EMULATED", "region", "disk %", "NIC %", "saturated", "… allows"}
 
@@ -54,15 +54,15 @@ def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
     monkeypatch.setattr("dashboard.presenter.parts.cells.SLOW_TIMEOUT_NS", 0)
     picture = picture_of(emulated(regions="us,eu", nodes=11))
     monkeypatch.setattr("dashboard.presenter.pages.ring.ring._timer_share", lambda _: 1)
-    assert "n1…" not in screen_text(compose(picture, View(page="ring"), Size(80, 24), Beside()))
-    assert "timer" not in screen_text(compose(picture, View(), Size(80, 24), Beside()))
+    assert "n1…" not in screen_text(compose(picture, View(page="ring"), Size(80, 24), PageInputs()))
+    assert "timer" not in screen_text(compose(picture, View(), Size(80, 24), PageInputs()))
 
 
 def test_long_region_names_stay_distinct_and_displace_no_device():
     regions = "australia-southeast1,australia-southeast2,northamerica-northeast1"
     picture = picture_of(emulated(regions=regions, round_trips="50ms"))
     for page, expected in {"main": ("disk%", "NIC%", "/fsync"), "ring": ("50 ms",)}.items():
-        text = screen_text(compose(picture, View(page=page), Size(80, 24), Beside()))
+        text = screen_text(compose(picture, View(page=page), Size(80, 24), PageInputs()))
         titles = text.partition(" node ")[2].partition("\n")[0] if page == "main" else text
         assert all(x in titles for x in expected), text
         assert all(x in text for x in ("east1", "east2")), text
@@ -70,7 +70,7 @@ def test_long_region_names_stay_distinct_and_displace_no_device():
 
 def test_a_saturated_device_is_the_only_diagnosis():
     frames = emulated([{"sent": 1}] * 3, time=TIME)
-    text = screen_text(compose(picture_of(frames), View(page="lab"), Size(120, 36), Beside()))
+    text = screen_text(compose(picture_of(frames), View(page="lab"), Size(120, 36), PageInputs()))
     assert ("NIC is saturated" in text, "bottleneck" in text) == (True, False)
     assert (TIME.bottleneck, frames[-1].write_time.bottleneck) == ("fsync", "network")
 

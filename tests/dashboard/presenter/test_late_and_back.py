@@ -20,7 +20,7 @@ from cluster.services.metrics.families import LEADERLESS, own_points
 from dashboard.cli.main import main
 from dashboard.course.statements import corrections
 from dashboard.presenter.parts.logmap import log_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.status.catch_up import ReturnPhase
 from tests.dashboard.scenes import START_MS, frame_of, node_of, picture_of
@@ -50,7 +50,7 @@ def with_third(frame, **changes):
 
 
 def words(frame, size=(120, 36), **view):
-    rows = compose(picture_of([frame]), View(**view), Size(*size), Beside())
+    rows = compose(picture_of([frame]), View(**view), Size(*size), PageInputs())
     return " ".join(screen_text(rows).split())
 
 

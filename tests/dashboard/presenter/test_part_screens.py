@@ -7,9 +7,9 @@ import pytest
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.testing.kinds.server import KIND
 from dashboard.presenter.parts.logmap import log_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
-from dashboard.screen.chord import chord_view, selector_for
+from dashboard.screen.fault_menu import node_menu, selector_for
 from dashboard.screen.guests import key_refusal
 from tests.dashboard.scenes import picture_of, view_of
 from tests.support.parts import server_node, sharded_frame, system_frame
@@ -17,7 +17,7 @@ from tests.support.parts import server_node, sharded_frame, system_frame
 
 def screen(frame, **changes):
     view = view_of("healthy", **changes)
-    return screen_text(compose(picture_of([frame]), view, Size(80, 24), Beside()))
+    return screen_text(compose(picture_of([frame]), view, Size(80, 24), PageInputs()))
 
 
 def test_the_first_screen_shows_the_parts_and_their_leaders():
@@ -49,7 +49,7 @@ def test_the_header_says_what_is_wrong_with_a_part(frame, said):
 def test_the_keys_of_faults_stay_within_the_part_of_the_selected_node():
     frame = system_frame()
     assert selector_for(ACTIONS_BY_NAME["net-partition"], frame, 3) == "n3"
-    assert chord_view(frame, 2, 0, []).target.startswith("n2 of etcd")
+    assert node_menu(frame, 2, 0, []).target.startswith("n2 of etcd")
 
 
 def test_a_missing_commit_index_is_said_of_the_part_that_lacks_it():

@@ -12,7 +12,7 @@ from dashboard.presenter.history import History
 from dashboard.presenter.pages.cluster.page import cluster_rows
 from dashboard.presenter.pages.links import link_cell
 from dashboard.presenter.parts.nodes import node_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import clip, count, decimal, duration, fit, plain, scaled, width_of
 from dashboard.presenter.view import PAGES, Size, Slide, View
 from dashboard.screen.themes import _TABLES, style_of
@@ -97,15 +97,15 @@ def test_old_pictures_say_so():
     picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
     size = Size(120, 36)
     late = replace(picture, clock_ms=picture.now_ms + 4_200)
-    assert "NO STATUS for 4.2 s" in screen_text(compose(late, View(), size, Beside()))
+    assert "NO STATUS for 4.2 s" in screen_text(compose(late, View(), size, PageInputs()))
     gone = replace(picture, problem="the supervisor is gone: the cluster is down")
-    text = screen_text(compose(gone, View(), size, Beside()))
+    text = screen_text(compose(gone, View(), size, PageInputs()))
     assert "ENDED" in text
     assert "the supervisor is gone" in text
     assert "CLUSTER DOWN" in text
     assert not re.search("LIVE|reaches|fsyncs/s", text)
     later = replace(gone, clock_ms=picture.now_ms + 3 * 3_600_000)
-    assert "3 h ago" in screen_text(compose(later, View(), size, Beside()))
+    assert "3 h ago" in screen_text(compose(later, View(), size, PageInputs()))
 
 
 def test_the_tile_and_the_table_tell_one_commit_index_whatever_the_history_kept():
@@ -211,7 +211,7 @@ def test_keys_watches_leases_and_amplification_are_shown():
     ]
     picture = replace(picture, frame=replace(picture.frame, nodes=tuple(nodes)))
     main, page = (
-        screen_text(compose(picture, view, Size(80, 24), Beside()))
+        screen_text(compose(picture, view, Size(80, 24), PageInputs()))
         for view in (View(page="overview"), View(page="keys"))
     )
     assert f"keys 1,234 · watches {2 * len(nodes)} · leases 7 · lmdb writes 8.4x" in main
@@ -222,7 +222,7 @@ def test_a_lesson_that_restores_its_cluster_reports_no_failure():
     picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
     gone = replace(picture, problem="the supervisor is gone: the cluster is down")
     view = View().with_slide(Slide("T · 9", "", (), total=16, is_restoring=True))
-    text = screen_text(compose(gone, view, Size(80, 24), Beside()))
+    text = screen_text(compose(gone, view, Size(80, 24), PageInputs()))
     assert "the lesson starts a new cluster" in text
     assert "T · 9 of 16" in text
     assert not re.search("ENDED|supervisor|CLUSTER DOWN", text)

@@ -10,7 +10,7 @@ from cluster.emulator.status.rates import Seen, rates_of
 from cluster.emulator.status.tables import leaders_table, status_table
 from cluster.services.metrics.families import all_points
 from cluster.testing.kinds.server import KIND as SERVER
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
 from dashboard.screen.guests import key_refusal, verbs_for
 from node.status.metrics import NodeSnapshot, WalSnapshot
@@ -37,7 +37,7 @@ def frame_with(number, known):
 
 def screen(frame, **changes):
     view = view_of("healthy", **changes)
-    return screen_text(compose(picture_of([frame]), view, Size(160, 48), Beside()))
+    return screen_text(compose(picture_of([frame]), view, Size(160, 48), PageInputs()))
 
 
 @pytest.mark.parametrize("changes", VIEWS, ids=str)

@@ -14,8 +14,8 @@ from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.ring.log_pane import _log
-from dashboard.presenter.parts.cells import seen_by_node
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.parts.cells import node_contexts
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Picture, Size, View
 from tests.dashboard.late_statuses import with_delays
 
@@ -61,13 +61,13 @@ def test_no_page_contradicts_the_run_or_raft(seed, tmp_path):
         committed = max([committed, *(x.commit for x in states.values())])
         history.add(frame)
         picture = Picture(frame, history, now_ms=frame.unix_ms)
-        seen = seen_by_node(picture, frame, View())
+        seen = node_contexts(picture, frame, View())
         check_logs(seen)
         for one in seen.values():
             assert (columns.COMMIT.of(one.reading) or 0) <= committed
             assert (columns.BEHIND.of(one.reading) or 0) >= 0
         view = View(page=PAGES[at % len(PAGES)], mode="replay")
-        text = screen_text(compose(picture, view, Size(120, 36), Beside()))
+        text = screen_text(compose(picture, view, Size(120, 36), PageInputs()))
         named = re.findall(r"▲ n(\d+) term (\d+)", text)
         assert {(int(node), int(term)) for node, term in named} <= leaders, text
     assert len(leaders) > 1

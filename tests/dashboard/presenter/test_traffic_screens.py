@@ -13,7 +13,7 @@ from cluster.testing.chaos.evidence.attempts import AttemptRecorder
 from cluster.testing.chaos.play.client_figures import ClientMeter
 from cluster.testing.chaos.workloads.messages import error_name
 from dashboard.presenter.pages.node import node_page
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size
 from node.status.server import PacketCounts, ServerSnapshot
 from tests.dashboard.scenes import picture_of, view_of
@@ -58,7 +58,7 @@ def servers(packets=None, **fields):
 def screen(frame, size):
     """A chart moves by whole cells, so the frame has lasted for one."""
     picture = picture_of([frame, replace(frame, unix_ms=frame.unix_ms + 1_000)])
-    return screen_text(compose(picture, view_of("healthy"), size, Beside()))
+    return screen_text(compose(picture, view_of("healthy"), size, PageInputs()))
 
 
 def row(text, node):
@@ -94,7 +94,7 @@ def test_each_node_shows_its_packets(size):
 def test_every_size_has_its_rows_filled_exactly():
     picture = picture_of([servers(PacketRates(120, 80, 7), clients=figures())])
     for size in (Size(w, h) for w in (40, 56, 60, 81, 130) for h in (10, 13, 16, 19, 50)):
-        rows = compose(picture, view_of("healthy"), size, Beside())
+        rows = compose(picture, view_of("healthy"), size, PageInputs())
         assert [sum(len(text) for text, _ in row) for row in rows] == [size.width] * size.height
 
 

@@ -11,9 +11,9 @@ from cluster.emulator.status.rates import Seen, rates_of
 from cluster.emulator.status.servers import user_document
 from cluster.emulator.status.tables import status_table
 from dashboard.presenter.pages.overview.charts import latency_chart
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size
-from dashboard.screen.chord import choices_for
+from dashboard.screen.fault_menu import choices_for
 from node.status.disk import DiskSnapshot
 from node.status.metrics import NodeSnapshot
 from node.status.server import ServerSnapshot
@@ -46,7 +46,7 @@ def test_a_server_that_reports_nothing_gets_its_rates_from_the_watcher():
 @pytest.mark.parametrize("page", ["main", "overview", "node"])
 def test_a_page_shows_syncs_latency_size_speed_and_unsynced_bytes(page, width):
     view = view_of("healthy", page=page, selected=1)
-    text = screen_text(compose(picture_of([watched()]), view, Size(width, 40), Beside()))
+    text = screen_text(compose(picture_of([watched()]), view, Size(width, 40), PageInputs()))
     assert [x for x in ("250", "3.3", "4.1 kB", "1.0", "5.2 MB") if x not in text] == [], text
     assert "WAL" not in text.replace("w WAL", "")
 

@@ -31,7 +31,7 @@ def go_on(
 
 def screen(rig, size=(80, 24)):
     deck = rig.controller
-    return screen_text(compose(deck.picture, deck.view, Size(*size), deck.beside))
+    return screen_text(compose(deck.picture, deck.view, Size(*size), deck.page_inputs))
 
 
 def tuned(rig):

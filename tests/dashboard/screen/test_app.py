@@ -18,7 +18,7 @@ from tests.dashboard.scenes import START_MS
 def is_as_presented(app):
     """Whether all rows but the tabs and the footer are the presenter's."""
     deck, size = app.controller, Size(*app.size)
-    wanted = screen_text(compose(deck.picture, deck.view, size, deck.beside)).splitlines()
+    wanted = screen_text(compose(deck.picture, deck.view, size, deck.page_inputs)).splitlines()
     found = shown(app).splitlines()
     first = 1 + layout(deck.view, size).tabs
     return (found[0], found[first:-1]) == (wanted[0], wanted[first:-1])

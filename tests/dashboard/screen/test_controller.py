@@ -1,4 +1,4 @@
-"""Keys, chord, undo, palette and time, on a desk without a terminal."""
+"""Keys, fault menu, undo, palette and time, on a desk without a terminal."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -49,13 +49,13 @@ def test_every_page_is_declared_and_no_key_twice():
 
 def helped(rig):
     """The keys that the open help explains."""
-    return dict(pair for _, keys in rig.controller.beside.help for pair in keys)
+    return dict(pair for _, keys in rig.controller.page_inputs.help for pair in keys)
 
 
 @pytest.mark.parametrize("width", [80, 120])
 def test_the_help_cuts_no_explanation(rig, width):
     rig.press("?")
-    text = " ".join(map(plain, help_page(rig.controller.beside.help, Size(width, 400), 0)))
+    text = " ".join(map(plain, help_page(rig.controller.page_inputs.help, Size(width, 400), 0)))
     assert "…" not in text
     assert set(" ".join(helped(rig).values()).split()) <= set(text.replace("│", " ").split())
 
@@ -83,7 +83,7 @@ def test_the_selected_node_is_one_of_the_shown_frame_when_members_change(rig, mo
     assert rig.controller.view.selected == 2
 
 
-def test_the_chord_shows_before_it_acts(rig):
+def test_the_fault_menu_shows_before_it_acts(rig):
     rig.press("x")
     assert rig.controller.faults.menu is not None
     assert rig.runner.did == []
@@ -95,14 +95,14 @@ def test_the_chord_shows_before_it_acts(rig):
 
 
 @pytest.mark.parametrize("key", ["escape", "x", "ctrl+c", "q"])
-def test_the_chord_is_left_without_effect(rig, key):
+def test_the_fault_menu_is_left_without_effect(rig, key):
     rig.press("x", key)
     assert rig.runner.did == []
     assert rig.controller.faults.menu is None
     assert not rig.controller.requests
 
 
-def test_the_target_may_change_within_the_chord(rig):
+def test_the_target_may_change_within_the_fault_menu(rig):
     rig.press("x", "down", "p")
     assert rig.runner.did == [("pause", "n3")]
 
@@ -174,7 +174,7 @@ def test_verbs_share_a_key_only_if_they_never_meet():
             assert extra, f"{other.name} could never be reached by {key}"
 
 
-def test_readonly_has_no_chord_and_says_so(make_rig):
+def test_readonly_has_no_fault_menu_and_says_so(make_rig):
     rig = make_rig(runner=False)
     assert rig.controller.view.readonly
     rig.press("x")
@@ -433,7 +433,8 @@ def test_an_event_after_the_cursor_is_not_shown(make_rig):
 def listed(controller, size=MIDDLE):
     """The rows of the event pane, as text."""
     rows = [
-        plain(row) for row in compose(controller.picture, controller.view, size, controller.beside)
+        plain(row)
+        for row in compose(controller.picture, controller.view, size, controller.page_inputs)
     ]
     top = next(at for at, row in enumerate(rows) if "─ Events" in row)
     end = next((at for at in range(top + 1, len(rows)) if rows[at].startswith("╰")), len(rows) - 2)
@@ -548,9 +549,9 @@ def test_where_time_ends_it_is_said_why(rig):
 def test_the_line_of_time_shows_what_is_after_the_cursor(rig):
     rig.press("home")
     row = plain(
-        compose(rig.controller.picture, rig.controller.view, Size(120, 36), rig.controller.beside)[
-            -2
-        ]
+        compose(
+            rig.controller.picture, rig.controller.view, Size(120, 36), rig.controller.page_inputs
+        )[-2]
     )
     assert "‖" in row
     assert row.index("●") < row.index("✖") < row.index("‖")

@@ -9,7 +9,7 @@ from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.status.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frame_of, frames_of, picture_of
 from tests.support.suites import first_by_default
@@ -45,7 +45,7 @@ def title_with(texts, size, page="main"):
         for number, text in enumerate(texts)
     )
     picture = replace(picture, frame=replace(picture.frame, faults=faults))
-    return screen_text(compose(picture, View(page=page), size, Beside()))
+    return screen_text(compose(picture, View(page=page), size, PageInputs()))
 
 
 @pytest.mark.parametrize("size", [Size(80, 24), Size(120, 36)])

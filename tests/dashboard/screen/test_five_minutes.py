@@ -102,7 +102,7 @@ def test_the_five_minutes_play_in_a_terminal_and_in_its_replay(home):
         deck = Controller(source, lambda: 0)
         deck.press("K")
         deck.travel.pause_at(moments["wait"])
-        text = screen_text(compose(deck.picture, deck.view, Size(120, 36), deck.beside))
+        text = screen_text(compose(deck.picture, deck.view, Size(120, 36), deck.page_inputs))
         assert re.search(
             r"naive → group.*\n.*writes/s [\d.]+ → [\d,]+.*per fsync [\d.]+ → \d", text
         )

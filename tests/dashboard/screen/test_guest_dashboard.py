@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 def await_text(controller, text):
     def is_shown():
         controller.collect()
-        rows = compose(controller.picture, controller.view, Size(120, 36), controller.beside)
+        rows = compose(controller.picture, controller.view, Size(120, 36), controller.page_inputs)
         return text in screen_text(rows)
 
     until(is_shown)

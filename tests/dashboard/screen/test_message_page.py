@@ -25,7 +25,7 @@ PATIENCE_S = 60
 def shown(controller):
     controller.collect()
     size = Size(200, 80)
-    return screen_text(compose(controller.picture, controller.view, size, controller.beside))
+    return screen_text(compose(controller.picture, controller.view, size, controller.page_inputs))
 
 
 def wait_for(cluster, controller, words):

@@ -68,7 +68,7 @@ def test_a_copy_without_a_quorum_has_a_warning_and_a_dead_one_has_no_keys():
 
 
 def test_the_page_of_a_node_has_the_rates_of_the_first_screen():
-    seen = cells.seen_by_node(PICTURE, PICTURE.frame, View())[1]
+    seen = cells.node_contexts(PICTURE, PICTURE.frame, View())[1]
     text = words(node_page(PICTURE, View(), SIZE))
     assert f"WAL MB/s {cells.wal_rate(seen)[0]} " in text
     assert re.findall(r"entries/fsync (\S+)", text) == [cells.per_fsync(seen)[0]]

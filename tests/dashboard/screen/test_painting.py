@@ -53,7 +53,7 @@ class Shown(DeckApp):
         controller, size, page = self.controller, Size(*self.size), self.screen_stack[0].page.rows
         if controller.dialog or (isinstance(page, Scrolled) and page.hidden):
             return None
-        rows = compose(controller.picture, controller.view, size, controller.beside)
+        rows = compose(controller.picture, controller.view, size, controller.page_inputs)
         asked = cells_of(rows, self.theme, ascii_only=self.look.ascii_only)
         found, first = self.terminal.cells(), 1 + layout(controller.view, size).tabs
         return first_difference(found[:1] + found[first:-1], asked[:1] + asked[first:-1])

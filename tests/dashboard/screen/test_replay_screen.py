@@ -53,7 +53,7 @@ def recorded(module_home):
 
 def screen(home: Controller, page: Page = "overview") -> str:
     view = replace(home.view, page=page)
-    return screen_text(compose(home.picture, view, Size(120, 36), home.beside))
+    return screen_text(compose(home.picture, view, Size(120, 36), home.page_inputs))
 
 
 @pytest.mark.long(10)

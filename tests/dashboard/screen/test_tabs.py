@@ -15,7 +15,7 @@ PANES = [("N", "node", "Raft group 0"), ("o", "link", "hears"), ("O", "overview"
 
 def shown(rig, size=(80, 24)):
     deck = rig.controller
-    return screen_text(compose(deck.picture, deck.view, Size(*size), deck.beside))
+    return screen_text(compose(deck.picture, deck.view, Size(*size), deck.page_inputs))
 
 
 def report(rig, **changes):

@@ -1,4 +1,7 @@
-"""Marks a chart of the last minute with faults, restarts, new leaders and changes of settings."""
+"""Marks a chart of the last minute with faults, restarts, new leaders and changes of settings.
+
+A cell is one column of the chart.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace

@@ -10,7 +10,7 @@ from dashboard.presenter.view import Picture, Size
 
 
 def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tuple[Row, ...]:
-    """Return the chart in exactly `size`. A single row has only the present figures."""
+    """Return the chart in exactly `size`. A single row has only the present metrics."""
     title = _title(clients, is_current=not picture.problem)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)

@@ -6,6 +6,8 @@ limit           only on emulated hardware
 faults          one row, so that nothing jumps when a fault begins
 writes          writes per second over the last minute, and their latency; in a test with a client, its operations
 events   logs   the logs only while they have something to tell
+
+A `NodeContext` is one node at the shown moment. `view.chosen` is set while the list of events is open.
 """
 
 from collections.abc import Iterable
@@ -25,7 +27,7 @@ from dashboard.presenter.pages.lab.knobs import takes_load
 from dashboard.presenter.pages.lab.page import summary_spans
 from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
-from dashboard.presenter.parts.cells import Seen, is_slow, note, seen_by_node
+from dashboard.presenter.parts.cells import NodeContext, is_slow, node_contexts, note
 from dashboard.presenter.parts.events import news_rows
 from dashboard.presenter.parts.hardware import limit_rows
 from dashboard.presenter.parts.logmap import SPAN_MS, log_rows
@@ -54,8 +56,8 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return table_of_nodes(picture, view, Size(size.width, table)) + events
     width, height = size
     nodes = len(frame.nodes)
-    seen = seen_by_node(picture, frame, view)
-    fault_height = len(_fault_rows(picture, view, seen.values(), 0, width))
+    contexts = node_contexts(picture, frame, view)
+    fault_height = len(_fault_rows(picture, view, contexts.values(), 0, width))
     tile_height = _tile_height(nodes, spare=height - (nodes + 1 + fault_height) - EVENTS_MIN)
     events_min = max(EVENTS_MIN, height // 3) if view.chosen is not None else EVENTS_MIN
     below_titles = height - tile_height - 1 - fault_height
@@ -72,9 +74,11 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         node_height = max(1, min(LANE_ROWS_MAX, 1 + spare // nodes))
     rest -= (node_height - 1) * len(shown)
 
-    rows = tile_rows(picture, view, seen, Size(width, tile_height))
-    rows += table_rows([seen[part.node] for part in shown], width, height=node_height)
-    rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:fault_height]
+    rows = tile_rows(picture, view, contexts, Size(width, tile_height))
+    rows += table_rows(
+        [contexts[node_frame.node] for node_frame in shown], width, height=node_height
+    )
+    rows += _fault_rows(picture, view, contexts.values(), nodes - len(shown), width)[:fault_height]
     if kafka.is_real(frame) and frame.clients is None:  # its partitions take the place of rates
         if has_partitions and rest - bottom > 3:
             rows += partitions_box(frame, Size(width, rest - bottom))
@@ -91,7 +95,7 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         else:
             rows += writes_rows(picture, chart, view.group)
     bottom = height - len(rows)
-    if not (logs_fit and _have_logs_news(picture, view, seen.values())):
+    if not (logs_fit and _have_logs_news(picture, view, contexts.values())):
         return rows + news_rows(picture, view, Size(width, bottom))
     logs = log_rows(picture, view, Size(width // 3, bottom))
     return rows + side_by_side(news_rows(picture, view, Size(width - width // 3, bottom)), logs)
@@ -106,7 +110,7 @@ def _tile_height(nodes: int, spare: int) -> int:
     return 3
 
 
-def essence(frame: ClusterFrame, group: int) -> object:
+def redraw_key(frame: ClusterFrame, group: int) -> object:
     """Return a value that changes whenever this page must be redrawn at once.
 
     The controller compares it between frames. Everything else on the page can wait for the next
@@ -114,14 +118,14 @@ def essence(frame: ClusterFrame, group: int) -> object:
     """
     nodes = [
         (
-            x.process.state,
-            x.process.planned,
-            x.fresh,
-            x.returning,
-            x.rates and x.rates.shown_bytes_per_s,
-            x.packets,
+            node_frame.process.state,
+            node_frame.process.planned,
+            node_frame.fresh,
+            node_frame.returning,
+            node_frame.rates and node_frame.rates.shown_bytes_per_s,
+            node_frame.packets,
         )
-        for x in frame.nodes
+        for node_frame in frame.nodes
     ]
     states = [
         (state.role, state.term, state.leader, state.commit)
@@ -133,31 +137,40 @@ def essence(frame: ClusterFrame, group: int) -> object:
     return nodes, states, timers, cluster
 
 
-def _have_logs_news(picture: Picture, view: View, nodes: Iterable[Seen]) -> bool:
+def _have_logs_news(picture: Picture, view: View, nodes: Iterable[NodeContext]) -> bool:
     """Tell whether a node lags, or the part of the logs that is drawn has seen an election or an absence."""
     samples = picture.history.series(picture.now_ms, 1_000, SPAN_MS // 1_000)
-    terms = {x.groups[view.group][1] for x in samples if view.group < len(x.groups)} - {0}
-    is_unusual = any(seen.lags or seen.note or not seen.part.fresh for seen in nodes)
+    terms = {
+        sample.groups[view.group][1] for sample in samples if view.group < len(sample.groups)
+    } - {0}
+    is_unusual = any(
+        context.lags or context.note or not context.node_frame.fresh for context in nodes
+    )
     return is_unusual or len(terms) > 1 or any(sample.halted for sample in samples)
 
 
 def _fault_rows(
-    picture: Picture, view: View, nodes: Iterable[Seen], hidden: int, width: int
+    picture: Picture, view: View, nodes: Iterable[NodeContext], hidden: int, width: int
 ) -> tuple[Row, ...]:
-    """Name the standing faults. Notes take the room that is left; the meanings of roles get a second row if needed."""
+    """Name the active faults. Notes take the room that is left; the meanings of roles get a second row if needed."""
     assert picture.frame is not None
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
-    for part in picture.frame.nodes:
-        if part.process.planned and part.process.state.alive:  # otherwise its row has these words
+    for node_frame in picture.frame.nodes:
+        if (
+            node_frame.process.planned and node_frame.process.state.alive
+        ):  # otherwise its row has these words
             left.append(
-                (f"  planned: {picture.names(part.node)} {part.process.planned}", "starting")
+                (
+                    f"  planned: {picture.names(node_frame.node)} {node_frame.process.planned}",
+                    "starting",
+                )
             )
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
     states = dict.fromkeys(
-        seen.standing
-        for seen in nodes
-        if seen.standing.style == "warn" and note(seen) != "catching up"
+        context.standing
+        for context in nodes
+        if context.standing.style == "warn" and note(context) != "catching up"
     )
     said = {
         state.note or state.word: MEANINGS[state.word] for state in states if state.word in MEANINGS

@@ -11,7 +11,7 @@ from dashboard.presenter.text import Span, scaled, width_of
 
 
 def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span]:
-    """Return the figures of writes and reads, with as much detail as fits."""
+    """Return the metrics of writes and reads, with as much detail as fits."""
     load = reading_load(frame)
     stale = [(f"  {scaled(load.stale, 6)} stale", "warn" if load.stale else "dim")] if load else []
     title: list[Span] = []

@@ -1,7 +1,10 @@
-"""The table of the first screen: each node's role, figures and last minute in one place.
+"""The table of the first screen: each node's role, metrics and last minute in one place.
 
 Every row has the commit index, the batching and MB/s. Other columns give way to them. The leader and every node in
 trouble stand out in inverse colours, and red is only for faults.
+
+A `NodeContext` is one node at the shown moment. A node's past is the small chart of its throughput at the
+right of its row.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +21,7 @@ from cluster.emulator.status.symbols import PROCESSES, ending, has_roles
 from dashboard.presenter.chrome.terms import SHORT_TITLES
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import meter
-from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen
+from dashboard.presenter.parts.cells import TIMER_WIDTH, NodeContext
 from dashboard.presenter.parts.hardware import device_spans
 from dashboard.presenter.parts.throughput import WINDOW_MS, ThroughputLanes
 from dashboard.presenter.text import Row, Span, duration, fit, highlighted
@@ -53,7 +56,7 @@ _ROOMY: Final = {
 }
 """With room, these get their whole title or a bar."""
 _LASTING: Final = frozenset((*_OF_CLIENTS, *_PROGRESS, columns.REPLIES))
-"""A node that is down keeps these: its last index, and the figures of its clients, who go on."""
+"""A node that is down keeps these: its last index, and the metrics of its clients, who go on."""
 LEFT_CELLS: Final = 1 + NAME_CELLS + ROLE_CELLS + sum(_PROGRESS.values())
 """Cursor, name, role, commit index and entries behind."""
 RATES_CELLS: Final = sum(_OF_LOGS.values())
@@ -69,7 +72,7 @@ STEP_MS: Final = 1_000
 
 
 class _Plan(NamedTuple):
-    """The figures with their widths, and the cells of the timers and of the past; 0: not shown."""
+    """The metrics with their widths, and the cells of the timers and of the past; 0: not shown."""
 
     shown: dict[Column, int]
     timer: int
@@ -77,7 +80,7 @@ class _Plan(NamedTuple):
 
 
 def width_min(frame: ClusterFrame) -> int:
-    """Return the width below which one of the main figures would be missing."""
+    """Return the width below which one of the main metrics would be missing."""
     return LEFT_CELLS + RATES_CELLS + _timer_cells(frame)
 
 
@@ -143,8 +146,8 @@ def _timer_cells(frame: ClusterFrame) -> int:
     return TIMER_WIDTH + 2 if cells.is_slow(frame) and frame.kind.exposes_timers else 0
 
 
-def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[Row, ...]:
-    """Return the titles, and `height` rows for each node. The last of them has its figures."""
+def table_rows(nodes: Sequence[NodeContext], width: int, *, height: int = 1) -> tuple[Row, ...]:
+    """Return the titles, and `height` rows for each node. The last of them has its metrics."""
     picture = nodes[0].picture
     frame = nodes[0].frame
     view = nodes[0].view
@@ -165,55 +168,59 @@ def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[R
     rows: list[Row] = [
         ((f"{titles}  {next(text for text in texts if len(text) <= chart_width)}".rstrip(), "dim"),)
     ]
-    for seen in nodes:
-        node = seen.part.node
+    for context in nodes:
+        node = context.node_frame.node
         lane = lanes.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [lanes.bars(node)]
-        upper = [[] if seen.part.returning else line for line in lane[:-1]]
+        upper = [[] if context.node_frame.returning else line for line in lane[:-1]]
         rows += [((" " * (len(titles) + 2), "text"), *line) for line in upper]
-        rows.append((*_identity(seen), *_figures_and_past(seen, plan, lane[-1])))
+        rows.append((*_identity(context), *_figures_and_past(context, plan, lane[-1])))
     return tuple(fit(row, width) for row in rows)
 
 
-def _figures_and_past(seen: Seen, plan: _Plan, lane: list[Span]) -> list[Span]:
+def _figures_and_past(context: NodeContext, plan: _Plan, lane: list[Span]) -> list[Span]:
     """Return the rest of a node's row after its role: metrics, election timer, and chart of the past.
 
     A node that is catching up shows its progress in place of the chart, or also of the rates if the
     chart is narrow.
     """
     spans = [
-        _cell(seen, column, width) for column, width in plan.shown.items() if column in _LASTING
+        _cell(context, column, width) for column, width in plan.shown.items() if column in _LASTING
     ]
     rate_columns = {column: width for column, width in plan.shown.items() if column not in _LASTING}
     rates_width = sum(rate_columns.values())
     chart_width = plan.past + 2 if plan.past else 0
     chart = [("  ", "text"), *lane] if plan.past else []
-    catch_up = _shown_catch_up(seen)
+    catch_up = _shown_catch_up(context)
     if catch_up is None:
-        rates = _rates(seen, rate_columns)
+        rates = _rates(context, rate_columns)
     elif plan.past >= RETURN_CELLS:
-        rates = _rates(seen, rate_columns)
+        rates = _rates(context, rate_columns)
         chart = _catch_up_spans(catch_up, chart_width)
     elif plan.timer:
         rates = _catch_up_spans(catch_up, rates_width)
     else:
         return [*spans, *_catch_up_spans(catch_up, rates_width + chart_width)]
-    timer = [("  ", "text"), *fit([cells.timer(seen)], TIMER_WIDTH)] if plan.timer else []
+    timer = [("  ", "text"), *fit([cells.timer(context)], TIMER_WIDTH)] if plan.timer else []
     return [*spans, *fit(rates, rates_width), *timer, *chart]
 
 
-def _shown_catch_up(seen: Seen) -> CatchUp | None:
+def _shown_catch_up(context: NodeContext) -> CatchUp | None:
     """Return a node's catch-up, unless its row shows votes or a lag on emulated hardware instead."""
-    catch_up = seen.part.returning
-    if not catch_up or columns.votes_note(seen.reading) or (seen.lag_text and seen.frame.emulation):
+    catch_up = context.node_frame.returning
+    if (
+        not catch_up
+        or columns.votes_note(context.reading)
+        or (context.lag_text and context.frame.emulation)
+    ):
         return None
-    return with_awaited(seen.frame, catch_up)
+    return with_awaited(context.frame, catch_up)
 
 
-def _identity(seen: Seen) -> Row:
+def _identity(context: NodeContext) -> Row:
     """Return the cursor, the name, and the role with its note."""
-    (words, style) = cells.noted_role(seen)
-    note = cells.note(seen)
-    if note == "catching up" or (seen.part.process.planned and style != "leader"):
+    (words, style) = cells.noted_role(context)
+    note = cells.note(context)
+    if note == "catching up" or (context.node_frame.process.planned and style != "leader"):
         style = "starting block"
     elif note == "cut off":
         style = "alarm"
@@ -221,20 +228,22 @@ def _identity(seen: Seen) -> Row:
         style = "crown"
     elif style in ("candidate", "starting"):
         style += " block"
-    elif style not in ("follower", "dim") and seen.part.node not in seen.frame.late(
-        seen.view.group
+    elif style not in ("follower", "dim") and context.node_frame.node not in context.frame.late(
+        context.view.group
     ):
         style = "alarm"
-    has_fault = any(fault.nodes == (seen.part.node,) for fault in seen.frame.faults)
+    has_fault = any(fault.nodes == (context.node_frame.node,) for fault in context.frame.faults)
     if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
         words = f"{words} !"
         style = "warn" if style == "follower" else style
-    is_chosen = seen.part.node == seen.view.selected
-    place_width = _part_cells(seen.frame)
+    is_chosen = context.node_frame.node == context.view.selected
+    place_width = _part_cells(context.frame)
     place = (
-        _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if place_width else ""
+        _place(context.frame, cells.part_name(context)[0], cells.region(context)[0])
+        if place_width
+        else ""
     )
-    text = f" {cells.name(seen)[0]:<{NAME_CELLS - 1}}{place}{words}"
+    text = f" {cells.name(context)[0]:<{NAME_CELLS - 1}}{place}{words}"
     row = fit([(text, style)], NAME_CELLS + place_width + ROLE_CELLS, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),
@@ -254,32 +263,32 @@ def _catch_up_spans(catch_up: CatchUp, room: int) -> list[Span]:
     ]
 
 
-def _rates(seen: Seen, shown: Mapping[Column, int]) -> list[Span]:
+def _rates(context: NodeContext, shown: Mapping[Column, int]) -> list[Span]:
     """Return a node's rate columns. A node that is down or a candidate shows its state in their place."""
-    process = seen.part.process
+    process = context.node_frame.process
     room = sum(shown.values())
     if process.state in PROCESSES and process.planned:
         return [(f"  {process.planned}", "starting")]
     if process.state in PROCESSES:
         state = "frozen" if process.state is ProcessState.FROZEN else "down"
-        age = duration(max(0, seen.frame.unix_ms - process.since_unix_ms))
+        age = duration(max(0, context.frame.unix_ms - process.since_unix_ms))
         words = f"  {state} for {age}"
         why = f"  {ending(process)}"
         return [(words, "down"), (why if len(words + why) <= room else "", "dim")]
-    if votes := columns.votes_note(seen.reading, room - 2):
+    if votes := columns.votes_note(context.reading, room - 2):
         return [(f"  {votes}", "candidate")]
     spans: list[Span] = []
     for column, width in shown.items():
         is_device = column in _OF_DEVICES
         spans += (
-            device_spans(column.of(seen.reading), width)
+            device_spans(column.of(context.reading), width)
             if is_device
-            else [_cell(seen, column, width)]
+            else [_cell(context, column, width)]
         )
     return spans
 
 
-def _cell(seen: Seen, column: Column, width: int) -> Span:
+def _cell(context: NodeContext, column: Column, width: int) -> Span:
     """Return a node's value in a column, aligned to the right."""
-    text, style = cells.CELLS[column](seen)
+    text, style = cells.CELLS[column](context)
     return text.rjust(width), style

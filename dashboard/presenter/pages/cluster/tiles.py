@@ -1,7 +1,9 @@
 """The four tiles of the first screen: leader, commit index, entries per fsync, and MB/s.
 
-A watched server or program that reports no index or no entries shows the figures of its files in their place.
+A watched server or program that reports no index or no entries shows the metrics of its files in their place.
 Real servers with a test's clients or on the packet switch show that traffic, and no tile that would stay empty.
+
+A `NodeContext` is one node at the shown moment.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,7 +25,7 @@ from dashboard.presenter.chrome.header import HANDING_OVER, is_handing_over, lea
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, nice_ceiling, side_by_side
-from dashboard.presenter.parts.cells import Seen
+from dashboard.presenter.parts.cells import NodeContext
 from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.text import (
     Row,
@@ -54,12 +56,14 @@ class _Tile(NamedTuple):
 
 
 def tile_rows(
-    picture: Picture, view: View, seen: Mapping[int, Seen], size: Size
+    picture: Picture, view: View, contexts: Mapping[int, NodeContext], size: Size
 ) -> tuple[Row, ...]:
     """Return the tiles. Three rows show the values, four their details, and more rows their past."""
     frame = picture.frame
     assert frame is not None
-    featured_node = seen.get(frame.leader(view.group) or view.selected) or next(iter(seen.values()))
+    featured_node = contexts.get(frame.leader(view.group) or view.selected) or next(
+        iter(contexts.values())
+    )
     widths = _tile_widths(frame, size.width)
     tiles: tuple[_Tile, ...] = (
         _leader_tile(picture, frame, view.group),
@@ -96,19 +100,19 @@ def _tile_widths(frame: ClusterFrame, width: int) -> list[int]:
     return [leader - 2, quarter - 2, quarter + 2, quarter + 2]
 
 
-def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ...]:
+def _with_watched_disks(tiles: tuple[_Tile, ...], context: NodeContext) -> tuple[_Tile, ...]:
     """Show the metrics of the watched files in place of those that a program does not report."""
-    frame = seen.frame
+    frame = context.frame
     (leader, commit, batching, _) = tiles
-    disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
+    disks = [node_frame.disk for node_frame in frame.nodes if node_frame.fresh and node_frame.disk]
     at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
-    if commit_index(frame, seen.view.group) is None:
+    if commit_index(frame, context.view.group) is None:
         commit = _Tile(
             ("A power cut would lose", "Not synced"), (at_risk, "strong"), "of all nodes"
         )
     if not cells.counts_entries(frame):
         batching = _Tile(
-            ("Bytes per fsync", "Per fsync"), cells.bytes_per_fsync(seen), batching.detail
+            ("Bytes per fsync", "Per fsync"), cells.bytes_per_fsync(context), batching.detail
         )
     written = _Tile(
         ("Written to disk", "Written"),
@@ -122,7 +126,7 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
 
 
 def _with_traffic(tiles: tuple[_Tile, ...], frame: ClusterFrame, group: int) -> tuple[_Tile, ...]:
-    """Return the tiles whose figures these servers have, the most important first."""
+    """Return the tiles whose metrics these servers have, the most important first."""
     leader, commit, batching, written = tiles
     has_log = frame.has_watched_disks or reports_wal(frame)
     return (
@@ -165,7 +169,13 @@ def _client_tiles(clients: ClientFigures) -> list[_Tile]:
 def _packet_tile(frame: ClusterFrame) -> _Tile:
     """Return the tile of the packets that all nodes send per second."""
     titles = "Packets sent", "Packets"
-    if not (rates := [part.packets for part in frame.nodes if part.fresh and part.packets]):
+    if not (
+        rates := [
+            node_frame.packets
+            for node_frame in frame.nodes
+            if node_frame.fresh and node_frame.packets
+        ]
+    ):
         return _Tile(titles, (UNKNOWN, "dim"), "")
     sent = sum(rate.sent_per_s for rate in rates)
     dropped = sum(rate.dropped_per_s for rate in rates)
@@ -272,17 +282,17 @@ def _commit_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     )
 
 
-def _batching_tile(seen: Seen) -> _Tile:
+def _batching_tile(context: NodeContext) -> _Tile:
     """Return the tile of one node's entries per fsync."""
-    name = cells.name(seen)[0]
-    node = seen.part.node
-    group = seen.view.group
-    is_idle = seen.rates is not None and not seen.syncs
-    rate = "no fsync now" if is_idle else f"{cells.fsyncs(seen)[0]} fsyncs/s"
+    name = cells.name(context)[0]
+    node = context.node_frame.node
+    group = context.view.group
+    is_idle = context.rates is not None and not context.syncs
+    rate = "no fsync now" if is_idle else f"{cells.fsyncs(context)[0]} fsyncs/s"
     return _Tile(
         ("Entries per fsync", "Per fsync"),
-        cells.per_fsync(seen),
-        f"{name}: {rate}" if seen.rates else "",
+        cells.per_fsync(context),
+        f"{name}: {rate}" if context.rates else "",
         lambda sample: sample.entries_per_fsync(sample.leader(group) or node),
     )
 
@@ -291,7 +301,7 @@ def _written_tile(frame: ClusterFrame) -> _Tile:
     """Return the tile of the MB/s that all nodes together write to their logs."""
     titles = ("Written to logs", "Logs")
     wal = figures_of(frame).wal_bytes_per_s
-    reporting = [part for part in frame.nodes if part.snapshot]
+    reporting = [node_frame for node_frame in frame.nodes if node_frame.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
     if wal is None:

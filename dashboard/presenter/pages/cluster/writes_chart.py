@@ -20,11 +20,13 @@ _EDGE_CELLS: Final = 8
 
 def counts_writes(frame: ClusterFrame) -> bool:
     """Tell whether anything counts writes. A user's program and an old recording do not."""
-    return frame.load is not None or any(x.reported and x.reported.writes for x in frame.nodes)
+    return frame.load is not None or any(
+        node_frame.reported and node_frame.reported.writes for node_frame in frame.nodes
+    )
 
 
 def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]:
-    """Return the chart in exactly `size`. A single row has only the present figures."""
+    """Return the chart in exactly `size`. A single row has only the present metrics."""
     assert picture.frame is not None
     now = Figures() if picture.problem else figures_of(picture.frame)
     title = title_with_reads(picture.frame, now, size.width - 6) if now.reads_per_s else _title(now)

@@ -186,7 +186,11 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the nodes. The heat map shows how many records each pair of nodes has in common."""
     reports = dlog.reports(frame)
     copysets = dlog.copysets(frame)
-    last_reports = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
+    last_reports = {
+        node_frame.node: node_frame.reported.dlog
+        for node_frame in frame.nodes
+        if node_frame.reported and node_frame.reported.dlog
+    }
     for node in (
         last_reports.keys() - reports.keys()
     ):  # records of which only dead nodes have copies
@@ -196,11 +200,11 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     shared: Counter[tuple[int, ...]] = Counter()
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
-    nodes = [part.node for part in frame.nodes]
+    nodes = [node_frame.node for node_frame in frame.nodes]
     most = max(shared.values(), default=1)
     head = " node  stored repaired  to check " + "".join(f"{node:>3}" for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
-    shown = [part.node for part in nodes_shown(frame, view, size.height - 3)]
+    shown = [node_frame.node for node_frame in nodes_shown(frame, view, size.height - 3)]
     for node in shown:
         stored = byte_size(last_reports[node].stored_bytes) if node in last_reports else ""
         figures = f"{stored:>7}{'no answer':>19}"

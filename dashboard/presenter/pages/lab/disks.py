@@ -27,7 +27,7 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
     """Return a box of exactly `size`. If not all nodes fit, the sequencers are shown first."""
     leads = sequencers(frame)
     rows = list[Row]()
-    rates = {part.node: log_bytes_per_s(part) for part in frame.nodes}
+    rates = {node_frame.node: log_bytes_per_s(node_frame) for node_frame in frame.nodes}
     rates |= {node: rate for node, rate in (measured.disks if measured else ()) if node in rates}
     top = max(filter(None, rates.values()), default=1)
     shown = sorted(sorted(rates, key=lambda node: not leads[node])[: max(0, size.height - 2)])

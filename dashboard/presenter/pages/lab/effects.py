@@ -1,9 +1,12 @@
-"""What each change of knobs did: the figures before it and after it.
+"""What each change of knobs did: the metrics before it and after it.
 
 Everything comes from frames and their events, so a replay, another dashboard and a lesson show the same.
 A frame's rates look back two seconds, so they mix both states for that long after a change. Changes that
 follow each other faster count as one, because nothing between them can be measured. `cluster.emulator.status.significance` decides
 whether a difference counts.
+
+A knob is a setting of the running cluster. To turn it is to change its value. A `Figure` is one metric, such
+as writes per second; functions refer to one by its index in `ALL_FIGURES`.
 """
 
 import re
@@ -37,11 +40,11 @@ from dashboard.presenter.view import Measured, Slide
 
 SETTLE_MS: Final = 2_500
 SPAN_MS: Final = 1_500
-"""A figure is the median of the frames in this time."""
+"""A metric is the median of the frames in this time."""
 BURSTS_MS: Final = 10_000
 """Write amplification covers this time, because snapshots and compactions come in bursts."""
 NOISE_MS: Final = 5_000
-"""A figure's spread covers this time."""
+"""A metric's spread covers this time."""
 IDLE_WRITES_PER_S: Final = 2
 """A rate counts the writes of one second. So few say nothing about a cluster's speed."""
 _TURN: Final = re.compile(r"([^:;]+): ((?:[^;]|;(?! ))+) → ((?:[^;]|;(?! ))+)(?:; |$)")
@@ -137,12 +140,12 @@ _CHARTED: Final = {
     "read_percent": OF_READS[0],
     "read_mode": OF_READS[1],
 }
-"""The place in `FIGURES` that shows a knob's effect best, if it is not the first."""
+"""The index in `FIGURES` that shows a knob's effect best, if it is not the first."""
 _SLOW_KNOBS: Final = {
     knob.label for knob in KNOBS.values() if knob.needs_restart or knob.part == "members"
 }
 _SLOW_STEPS: Final = frozenset({"stopped", "started", "voter", "removed"})
-"""Kinds of events that are part of a rolling restart or of a change of members."""
+"""Kinds of events that are part of a rolling restart or of a membership change."""
 _STEP_GAP_MS: Final = 15_000
 
 
@@ -165,7 +168,11 @@ class _Side(NamedTuple):
         """Measure how much each metric varied in a period. `shown` has the values that the page displays."""
         samples = history.between(max(start_ms, end_ms - NOISE_MS), end_ms)
         # The leader measures another latency than the load does.
-        samples = [x for x in samples if x.figures.at_client == samples[-1].figures.at_client]
+        samples = [
+            sample
+            for sample in samples
+            if sample.figures.at_client == samples[-1].figures.at_client
+        ]
         bursts = history.between(max(start_ms, end_ms - BURSTS_MS), end_ms)
         spreads: list[Spread | None] = []
         for figure, value in zip(ALL_FIGURES, shown, strict=True):
@@ -175,11 +182,13 @@ class _Side(NamedTuple):
             values = list(map(figure.of, samples))
             if figure is FIGURES[-1]:  # most single frames lie between two bursts
                 halves = bursts[: len(bursts) // 2], bursts[len(bursts) // 2 :]
-                values = [amplification(x.figures for x in half) for half in halves]
+                values = [amplification(sample.figures for sample in half) for half in halves]
             low, _, high = spread_of(values) or (value,) * 3
             spreads.append(Spread(min(low, value), value, max(high, value)))
         is_brief = not samples or samples[-1].unix_ms - samples[0].unix_ms < SPAN_MS
-        return cls(tuple(spreads), mean_load(x.figures.machine for x in samples), is_brief)
+        return cls(
+            tuple(spreads), mean_load(sample.figures.machine for sample in samples), is_brief
+        )
 
     @property
     def is_idle(self) -> bool:
@@ -196,13 +205,13 @@ class Change(NamedTuple):
     last_ms: int
     turns: dict[str, tuple[str, str]]
     steady_ms: int
-    """When the figures had settled after the previous change."""
+    """When the metrics had settled after the previous change."""
     end_ms: int | None = None
-    """When the next change or fault came. Later figures are not the effect of this change."""
+    """When the next change or fault came. Later metrics are not the effect of this change."""
     turned_ms: int = 0
-    """When a knob last turned. `last_ms` also counts the steps of a restart or of a change of members."""
+    """When a knob last turned. `last_ms` also counts the steps of a restart or of a membership change."""
     measured: Measured | None = None
-    """The figures that a lesson's caption gives for it. They replace those of the history."""
+    """The metrics that a lesson's caption gives for it. They replace those of the history."""
 
     @override
     def __str__(self) -> str:
@@ -217,7 +226,7 @@ class Change(NamedTuple):
         return figure not in (FIGURES[-1], SPACE) or not _BYTE_KNOBS.isdisjoint(self.turns)
 
     def before(self, history: History) -> Reading:
-        """Return the last figures without the change."""
+        """Return the last metrics without the change."""
         if self.measured and self.measured.before:
             return self.measured.before
         return reading(
@@ -225,7 +234,7 @@ class Change(NamedTuple):
         )
 
     def compared(self, history: History, now_ms: int) -> Comparison | None:
-        """Judge the difference of each figure; None if there are no figures after the change yet."""
+        """Assess the difference of each metric; None if there are no metrics after the change yet."""
         if (after := self.after(history, now_ms)) is None:
             return None
         end_ms = self.end_ms - 1 if self.end_ms else now_ms
@@ -241,7 +250,7 @@ class Change(NamedTuple):
         return Comparison(tuple(compare(*spreads, threshold) for spreads in pairs), machine)
 
     def after(self, history: History, now_ms: int) -> Reading | None:
-        """Return the last figures that show only this change; None if there are none yet."""
+        """Return the last metrics that show only this change; None if there are none yet."""
         if self.measured:
             return self.measured.after
         start_ms = self.last_ms + SETTLE_MS
@@ -298,7 +307,7 @@ def _with_turns(change: Change, turns: dict[str, tuple[str, str]], at_ms: int) -
 
 
 def as_measured(changes: Sequence[Change], slide: Slide | None) -> list[Change]:
-    """Give each change that a lesson has made the figures of its caption, so that both say the same."""
+    """Give each change that a lesson has made the metrics of its caption, so that both say the same."""
     measurements = [measured for measured in slide.measured if measured.after] if slide else []
 
     def measurement_of(change: Change) -> Measured | None:
@@ -325,14 +334,14 @@ def _is_step_of(change: Change, event: Event) -> bool:
 
 
 def charted(chosen: int | None, changes: Sequence[Change]) -> int:
-    """Return the place in `FIGURES` that the user has chosen, or else the one that suits the last change."""
+    """Return the index in `FIGURES` that the user has chosen, or else the one that suits the last change."""
     if chosen is not None and chosen not in OF_TIMERS:
         return chosen
     return suited([*changes[-1].turns] if changes else [])
 
 
 def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, ...]:
-    """Return the places in `ALL_FIGURES` that the table lists. While the engine matters, its space replaces the p99."""
+    """Return the indexes in `ALL_FIGURES` that the table lists. While the engine matters, its space replaces the p99."""
     if frame and frame.knobs and frame.knobs.writes_records:
         return _WRITES, _MEDIAN, _PAYLOAD, _P99, _AMPLIFICATION  # records are not Raft entries
     if frame and (reading_load(frame) or reads_of(frame).reads_per_s):
@@ -344,14 +353,14 @@ def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, 
 
 
 def suited(turned: list[str]) -> int:
-    """Return the place in `FIGURES` that shows best what the knobs with these labels do."""
+    """Return the index in `FIGURES` that shows best what the knobs with these labels do."""
     if len(turned) > 1 and not _READ_KNOBS.isdisjoint(turned):
         return OF_READS[1]
     return next((index for name, index in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
 
 
 def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
-    """Return the figures at a moment, from frames after `start_ms`."""
+    """Return the metrics at a moment, from frames after `start_ms`."""
     longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
     # A busy screen skips frames, so the span ends at the last one that it has.
     samples = [sample for sample in longer if sample.unix_ms > longer[-1].unix_ms - SPAN_MS]
@@ -366,7 +375,7 @@ def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
 
 
 def number(value: float) -> str:
-    """Format a figure with at least two digits that count."""
+    """Format a metric with at least two digits that count."""
     if value >= 99.95 or not value:
         return scaled(value, 7)
     if value >= 0.995:
@@ -403,7 +412,7 @@ def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Sp
 
 
 def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
-    """Return before and after in one line, for the three figures that this kind of change is about."""
+    """Return before and after in one line, for the three metrics that this kind of change is about."""
     before = change.before(history)
     after = change.after(history, now_ms)
     if after is None:

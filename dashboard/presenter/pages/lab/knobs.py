@@ -1,4 +1,7 @@
-"""The panel of knobs, made from `cluster.emulator.knobs.table`, and what a click on it means."""
+"""The panel of knobs, made from `cluster.emulator.knobs.table`, and what a click on it means.
+
+A knob is a setting of the running cluster. A control is a knob, or the button that cuts the power.
+"""
 
 from typing import Final
 
@@ -179,7 +182,10 @@ def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
 
 def _predates_timers(frame: ClusterFrame) -> bool:
     """Tell whether the frame is from an old recording that lacks the configured timers."""
-    return any(x.snapshot and not x.snapshot.election_timeout_set_ns for x in frame.nodes)
+    return any(
+        node_frame.snapshot and not node_frame.snapshot.election_timeout_set_ns
+        for node_frame in frame.nodes
+    )
 
 
 def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:

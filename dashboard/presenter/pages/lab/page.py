@@ -1,12 +1,15 @@
 """The laboratory: turn a knob, and see the effect.
 
-knobs   figures     before and after the last change; a sweep takes this place and the chart's
-        chart       one figure over the last minute, with a mark at each change;
+knobs   metrics     before and after the last change; a sweep takes this place and the chart's
+        chart       one metric over the last minute, with a mark at each change;
                     under a load of records, each node's disk
 nodes   changes     only if there is room
 time                where the time of a write goes; on a wide page it is beside the chart
 state               the policy in force, and the lost writes
 help                about the selected knob
+
+A knob is a setting of the running cluster. A `Figure` is one metric, such as writes per second; functions
+refer to one by its index in `ALL_FIGURES`.
 """
 
 from collections.abc import Sequence
@@ -58,7 +61,7 @@ _FIGURES_WIDTH_MIN: Final = 47
 _LABEL_CELLS: Final = max(len(figure.label) for figure in FIGURES)
 _SCALE_CELLS: Final = 6
 _ROOMY: Final = 18
-"""From this height on, the figures have column titles."""
+"""From this height on, the metrics have column titles."""
 _HELP_FROM: Final = 20
 """The row of help gives way to a notice, so that no knob moves below the mouse."""
 _TIME_FROM: Final = len(FIGURES) + 4 + LOW_ROWS
@@ -94,7 +97,7 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
 
 
 def figure_at(size: Size, x: int, y: int) -> int | None:
-    """Return which row of the figures a cell is in."""
+    """Return which row of the metrics a cell is in."""
     first_y = 2 if size.height >= _ROOMY else 1  # below the box's edge and the column titles
     place = y - first_y
     return place if x >= panel_size(size).width and 0 <= place < len(FIGURES) else None
@@ -129,14 +132,14 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def _effect_rows(
     picture: Picture, view: View, changes: Sequence[Change], size: Size, page: Size
 ) -> tuple[Row, ...]:
-    """Return a sweep, or else the figures above the chart or the disks, as far as they fit."""
+    """Return a sweep, or else the metrics above the chart or the disks, as far as they fit."""
     frame = picture.frame
     assert frame is not None
     if frame.sweep:
         return sweep_rows(frame.sweep, view, size)
     *figures, note, edge = _figure_rows(picture, view, changes, Size(size.width, page.height))
     has_disks = shows_disks(frame, view)
-    if has_disks:  # they are what this load is about, so the lower figures give way
+    if has_disks:  # they are what this load is about, so the lower metrics give way
         del figures[max(2, size.height - len(frame.nodes) - 3) :]
     room = Size(size.width, size.height - len(figures) - 1)
     if room.height < 4:
@@ -174,7 +177,7 @@ def _filled(rows: Sequence[Row], size: Size) -> tuple[Row, ...]:
 def _figure_rows(
     picture: Picture, view: View, changes: Sequence[Change], room: Size
 ) -> tuple[Row, ...]:
-    """Return the present figures. Until a fault interferes, compare them with those before the last change."""
+    """Return the present metrics. Until a fault interferes, compare them with those before the last change."""
     history = picture.history
     now_ms = picture.now_ms
     change = changes[-1] if changes and changes[-1].end_ms is None else None
@@ -209,7 +212,9 @@ def _figure_rows(
                 (f"  {line}" if past else "", "bar" if is_charted else "calm"),
             )
         )
-    recent = mean_load(x.figures.machine for x in history.between(now_ms - SPAN_MS, now_ms))
+    recent = mean_load(
+        sample.figures.machine for sample in history.between(now_ms - SPAN_MS, now_ms)
+    )
     if change and compared:
         judged = [
             difference
@@ -238,7 +243,7 @@ def _titled(change: Change, width: int) -> list[Span]:
 def _chart_rows(
     picture: Picture, view: View, changes: Sequence[Change], size: Size
 ) -> tuple[Row, ...]:
-    """Return one figure over the last minute."""
+    """Return one metric over the last minute."""
     figure = ALL_FIGURES[charted(view.lab.figure, changes)]
     steps = size.width - _SCALE_CELLS - 4
     height = size.height - 3
@@ -285,12 +290,17 @@ def _chart_rows(
 
 def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Return the box that lists each node with its role and its fsyncs per second."""
-    seen = cells.seen_by_node(picture, frame, view)
+    contexts = cells.node_contexts(picture, frame, view)
     rows = list[Row]()
-    for part in nodes_shown(frame, view, size.height - 2):
-        left = [(f" {frame.names(part.node):<4}", "text"), cells.noted_role(seen[part.node])]
-        rows.append(spread(left, [cells.fsyncs(seen[part.node]), (" ", "text")], size.width - 2))
-    more = f" {len(rows)} of {len(seen)}" if len(rows) < len(seen) else ""
+    for node_frame in nodes_shown(frame, view, size.height - 2):
+        left = [
+            (f" {frame.names(node_frame.node):<4}", "text"),
+            cells.noted_role(contexts[node_frame.node]),
+        ]
+        rows.append(
+            spread(left, [cells.fsyncs(contexts[node_frame.node]), (" ", "text")], size.width - 2)
+        )
+    more = f" {len(rows)} of {len(contexts)}" if len(rows) < len(contexts) else ""
     return box([("Nodes", "title"), (more, "dim")], rows, *size, "fsyncs/s")
 
 
@@ -305,7 +315,7 @@ def _change_rows(picture: Picture, changes: Sequence[Change], size: Size) -> tup
 
 
 def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
-    """Name the policy in force, the standing faults, and what has become of the load's writes."""
+    """Name the policy in force, the active faults, and what has become of the load's writes."""
     right = _load_spans(frame, view)
     left: list[Span] = []
     if frame.knobs is None:

@@ -1,4 +1,8 @@
-"""A sweep: one figure over the values of a knob, as a curve with its spread and as a table."""
+"""A sweep: one metric over the values of a knob, as a curve with its spread and as a table.
+
+A sweep runs the load at several values of one setting (knob). A `Figure` is one metric, such as writes per
+second; functions refer to one by its index in `ALL_FIGURES`.
+"""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -38,20 +42,20 @@ class Cells(NamedTuple):
 
 
 def swept_figure(sweep: Sweep, view: View) -> int:
-    """Return the place in `ALL_FIGURES` that the user has chosen, or else the one that suits the knob."""
+    """Return the index in `ALL_FIGURES` that the user has chosen, or else the one that suits the knob."""
     chosen = view.lab.figure
     return main_figure(sweep) if chosen is None else chosen
 
 
 def main_figure(sweep: Sweep) -> int:
-    """Return the place in `ALL_FIGURES` that suits the knob."""
+    """Return the index in `ALL_FIGURES` that suits the knob."""
     if sweep.is_of_open_loop:
         return _LATENCIES[0]
     return OF_TIMERS[0] if _is_of_timer(sweep) else suited([_label(sweep)])
 
 
 def measured_figures(sweep: Sweep) -> tuple[int, ...]:
-    """Return the places in `ALL_FIGURES` that this sweep measures."""
+    """Return the indexes in `ALL_FIGURES` that this sweep measures."""
     reads = OF_READS if sweep.knobs.has_reads or sweep.knob in READ_KNOBS else ()
     return *range(OF_READS[0]), *reads, *(OF_TIMERS if _is_of_timer(sweep) else ())
 
@@ -62,7 +66,7 @@ def _is_of_timer(sweep: Sweep) -> bool:
 
 
 def timer_notes(sweep: Sweep) -> list[str]:
-    """Say what limits the figures in the sweep of a timer."""
+    """Say what limits the metrics in the sweep of a timer."""
     notes = []
     if any(turn.elections_per_min for turn in sweep.turns):
         notes.append("one election in a 3 s run is about 20/min")

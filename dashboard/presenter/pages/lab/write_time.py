@@ -38,7 +38,7 @@ def time_rows(frame: ClusterFrame, width: int, measured: Measured | None = None)
 def time_panel(
     frame: ClusterFrame, size: Size, measured: Measured | None = None
 ) -> tuple[Row, ...]:
-    """Return the panel in exactly `size`. A lesson's `measured` figures replace the present ones."""
+    """Return the panel in exactly `size`. A lesson's `measured` metrics replace the present ones."""
     printed = measured.write_time if measured else None
     if (time := printed or frame.write_time) is None:
         return box([("A write's time", "title")], [((f" {UNKNOWN} {_why(frame)}", "dim"),)], *size)
@@ -65,7 +65,9 @@ def _why(frame: ClusterFrame) -> str:
     """Say why a write's time is not known."""
     if frame.knobs and frame.knobs.load and not frame.knobs.writes_records:
         return "measuring …"
-    has_writes = any(part.rates and part.rates.writes_per_s for part in frame.nodes)
+    has_writes = any(
+        node_frame.rates and node_frame.rates.writes_per_s for node_frame in frame.nodes
+    )
     return "measured for writes of keys" if has_writes else "no writes"
 
 

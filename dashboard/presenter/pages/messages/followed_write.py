@@ -1,4 +1,7 @@
-"""A write from the dashboard on its way to the commit: which records carry it, and its progress in words."""
+"""A write from the dashboard on its way to the commit: which records carry it, and its progress in words.
+
+A record is a message, or a step within a node. A record of kind `GAP` stands for records that were dropped.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -102,12 +105,18 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         waiting = "in no leader's log yet (a client's first write opens a session before it)"
         return f"put {write.text}: {end if has_ended else waiting}"
     carrying = carriers(records, write)
-    times = {(r.kind, r.sender): r.at_us for r in carrying}
-    states = {f"n{p.node}": state for p in frame.nodes if (state := p.group(write.group))}
+    times = {(record.kind, record.sender): record.at_us for record in carrying}
+    states = {
+        f"n{node_frame.node}": state
+        for node_frame in frame.nodes
+        if (state := node_frame.group(write.group))
+    }
     having = {name: state for name, state in states.items() if _has(state, write)}
     # A node that is down has no status. It has the entry if it wrote it, or said so to its writer.
     proven = {
-        r.sender for r in carrying if r.kind == "AppendReply" and r.fields["term"] == write.term
+        record.sender
+        for record in carrying
+        if record.kind == "AppendReply" and record.fields["term"] == write.term
     }
     proven |= {name for kind, name in times if (kind, name) == ("sync", f"n{write.leader}")}
     names = {name for name, state in having.items() if state.durable >= write.index}

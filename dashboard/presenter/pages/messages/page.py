@@ -1,4 +1,7 @@
-"""The page of messages: the nodes above a sequence diagram, and below it the selected line's fields."""
+"""The page of messages: the nodes above a sequence diagram, and below it the selected line's fields.
+
+Each participant has a vertical track, `pitch` cells wide. A line is one message, or several equal ones.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
@@ -116,7 +119,11 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
     """Return the page in exactly `size`: the heads of the tracks, the diagram, and the selected line's details."""
     inner = size.width - 2
     room = size.height - 2
-    nodes = [picture.names(part.node) for part in listed(picture.frame)] if picture.frame else []
+    nodes = (
+        [picture.names(node_frame.node) for node_frame in listed(picture.frame)]
+        if picture.frame
+        else []
+    )
     lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
     margin_width = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
     label_width = inner - margin_width - lanes.width - 1
@@ -126,7 +133,9 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
 
     def rows_of(index: int) -> list[Row]:
         line = lines[index]
-        is_marked = not line.folded and any(r.sequence in traffic.marked for r in line.records)
+        is_marked = not line.folded and any(
+            record.sequence in traffic.marked for record in line.records
+        )
         time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if margin_width > 1 else ""
         time = time[:-2] if margin_width < MARGINS[0][0] else time
         margins = [("▸" if index == place else " ") + time, "", "", ""]
@@ -234,23 +243,25 @@ def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
     """Return three rows: names, roles with terms, timers. Narrow tracks: names downwards, roles."""
     frame = picture.frame
     pitch = lanes.pitch
-    parts = {picture.names(part.node): part for part in frame.nodes} if frame else {}
+    parts = (
+        {picture.names(node_frame.node): node_frame for node_frame in frame.nodes} if frame else {}
+    )
     roles = standings(frame, view.group) if frame else {}
     columns: list[list[Span]] = []
     for name in lanes.names:
-        part = parts.get(name)
-        sign, _, style = roles[part.node] if part else ("", "", "text")
-        state = part.group(view.group) if part else None
-        short = one_cell(name.removeprefix("n") if part and pitch < 4 else name)
-        named = f"{style} selected" if part and part.node == view.selected else style
+        node_frame = parts.get(name)
+        sign, _, style = roles[node_frame.node] if node_frame else ("", "", "text")
+        state = node_frame.group(view.group) if node_frame else None
+        short = one_cell(name.removeprefix("n") if node_frame and pitch < 4 else name)
+        named = f"{style} selected" if node_frame and node_frame.node == view.selected else style
         if pitch < 3:
-            upper = short.rjust(2)[-2] if part else short[0]
+            upper = short.rjust(2)[-2] if node_frame else short[0]
             lower = short[-1]
             columns.append([(upper, named), (lower, named), (sign, style)])
             continue
         terms = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
         role = next((text for text in terms if len(text) < pitch), sign)
-        timer = _timer(part, view.group, pitch - 1) if part else ""
+        timer = _timer(node_frame, view.group, pitch - 1) if node_frame else ""
         name_width = pitch - 1 if pitch > 3 else pitch
         columns.append([(short[:name_width], named), (role, style), (timer, "bar")])
     return [
@@ -265,9 +276,9 @@ def _centred(span: Span, pitch: int) -> Row:
     return (" " * before, "text"), span, (" " * (pitch - before - len(span[0])), "text")
 
 
-def _timer(part: NodeFrame, group: int, cells: int) -> str:
+def _timer(node_frame: NodeFrame, group: int, cells: int) -> str:
     """Return the time until a node starts an election, as a bar. A full one is the longest timeout."""
-    if (share := part.timer_share(group)) is None:
+    if (share := node_frame.timer_share(group)) is None:
         return ""
     whole, rest = divmod(max(1, round(share * cells * 8)), 8)
     return ("█" * whole + _EIGHTHS[rest].strip()).ljust(cells)

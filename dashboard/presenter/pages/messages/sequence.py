@@ -6,6 +6,8 @@
 Equal messages that one participant sends to several others, or gets from several others, share a line, and
 so do equal steps within several nodes. So an election among eleven nodes fits on a small screen.
 Nothing here knows Raft, except the signs of a few kinds.
+
+A record's fate is its delivery state: under way, held, delivered, dropped, lost or unknown.
 """
 
 import re
@@ -77,7 +79,9 @@ def lanes_for(names: Sequence[str], width: int) -> Lanes:
 def lines_of(records: Iterable[MessageRecord], opened: Collection[int] = ()) -> list[Line]:
     """Return the lines for records in the order of time. Held and `opened` records get a line each."""
     lines: list[Line] = []
-    unfolded = (replace(r, family="") if r.sequence in opened else r for r in records)
+    unfolded = (
+        replace(record, family="") if record.sequence in opened else record for record in records
+    )
     for row in fold(unfolded):
         record = row.first
         is_single = row.folded or record.fate == "held" or record.sequence in opened
@@ -153,7 +157,10 @@ def label(line: Line) -> str:
     if not first.receiver:
         names = _names(record.sender for record in line.records)
         return replace(first, sender=names if len(line.records) == 1 else f"{names}: each").text
-    ends = _names(r.sender for r in line.records), _names(r.receiver for r in line.records)
+    ends = (
+        _names(record.sender for record in line.records),
+        _names(record.receiver for record in line.records),
+    )
     sign = {True: "✓", False: "✖", None: ""}[first.accepted]
     fates = [
         f"[{fate}]" if count == len(line.records) else f"[{count} {fate}]"
@@ -199,7 +206,12 @@ def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
     """Return what a line draws over the lifelines, by column."""
     first = line.records[0]
     if line.folded:
-        ends = {lanes.x(name) for r in line.records for name in (r.sender, r.receiver) if name}
+        ends = {
+            lanes.x(name)
+            for record in line.records
+            for name in (record.sender, record.receiver)
+            if name
+        }
         run = dict.fromkeys(range(min(ends), max(ends)), ("·", style))
         return run | dict.fromkeys(ends, ("╳" if first.failed else "•", style))
     if not first.receiver:

@@ -148,7 +148,7 @@ def _node_shown(frame: ClusterFrame | None, view: View) -> int | None:
     """Return the selected node if it reports, else the leader."""
     if frame is None:
         return None
-    known = {part.node: part for part in frame.nodes}
+    known = {node_frame.node: node_frame for node_frame in frame.nodes}
     if view.selected in known and known[view.selected].snapshot is not None:
         return view.selected
     return frame.leader(view.group)
@@ -195,9 +195,12 @@ def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
             *title[:1],
             (f" ms, {window} {frame.names(shown[0].node)}-{frame.names(shown[-1].node)}", "dim"),
         ]
-    for part in shown:
-        buckets = syncs[part.node].latency_us if part.node in syncs else ()
-        name: Span = (f" {frame.names(part.node)}".ljust(5), "text" if part.fresh else "dim")
+    for node_frame in shown:
+        buckets = syncs[node_frame.node].latency_us if node_frame.node in syncs else ()
+        name: Span = (
+            f" {frame.names(node_frame.node)}".ljust(5),
+            "text" if node_frame.fresh else "dim",
+        )
         rows.append(fit([name, *_heat(buckets, cell_width)], inner))
     return box(title, rows, size.width, size.height)
 

@@ -2,6 +2,9 @@
 
 In a slow or held cluster, a message moves by its own times. A fast cluster delivers hundreds between two
 pictures. There, each link shows its most important recent message, and requests and replies move in turns.
+
+A record's `family` is set if it is routine (heartbeats, appends, reads), and its `fate` is its delivery
+state.
 """
 
 from collections import Counter
@@ -55,7 +58,11 @@ def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord
 
 def are_fast(records: Sequence[MessageRecord]) -> bool:
     """Tell whether most messages arrive at once. Long election timeouts alone do not make them slow."""
-    took = [r.received_us - r.at_us for r in records[-LAST_KEPT:] if r.received_us is not None]
+    took = [
+        record.received_us - record.at_us
+        for record in records[-LAST_KEPT:]
+        if record.received_us is not None
+    ]
     return bool(took) and median(took) < FLIGHT_US / 2
 
 
@@ -100,7 +107,9 @@ def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
     """Return at most one message of the last second for each link."""
     phase, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
     shows_replies = phase == 1  # requests and replies alternate
-    recent = [r for r in records if r.receiver and 0 <= now_us - r.at_us <= RECENT_US]
+    recent = [
+        record for record in records if record.receiver and 0 <= now_us - record.at_us <= RECENT_US
+    ]
     counts = Counter(record.kind for record in recent)  # of a program's own kinds, rare ones matter
     due = [record for record in recent if names_reply(record.kind) == shows_replies] or recent
     due.sort(key=lambda record: (_rank(record), -counts[record.kind]))

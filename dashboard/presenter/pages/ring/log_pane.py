@@ -1,6 +1,9 @@
-"""The logs of all nodes below each other, as the stage shows them beside the ring.
+"""The logs of all nodes below each other, as the ring page shows them beside the ring.
 
 The rows of a node depend only on the size and on the number of nodes, so nothing jumps.
+
+A `NodeContext` is one node at the shown moment. A `Standing` is a node's role, or the state that replaces it,
+such as KILLED.
 """
 
 from collections.abc import Sequence
@@ -26,7 +29,10 @@ WIDE_FROM: Final = 56
 
 def has_logs(frame: ClusterFrame, view: View) -> bool:
     """Tell whether any node has reported its log."""
-    return any(part.last_group(view.group) and part.knows("commit") for part in frame.nodes)
+    return any(
+        node_frame.last_group(view.group) and node_frame.knows("commit")
+        for node_frame in frame.nodes
+    )
 
 
 def places(frame: ClusterFrame, view: View, height: int) -> tuple[Sequence[NodeFrame], int]:
@@ -36,7 +42,12 @@ def places(frame: ClusterFrame, view: View, height: int) -> tuple[Sequence[NodeF
 
 
 def log_rows(
-    seen: Sequence[cells.Seen], rows: int, width: int, *, has_roles: bool, has_timers: bool
+    contexts: Sequence[cells.NodeContext],
+    rows: int,
+    width: int,
+    *,
+    has_roles: bool,
+    has_timers: bool,
 ) -> list[Row]:
     """Return the row of indexes, and then `rows` rows for each node's label and log.
 
@@ -45,16 +56,16 @@ def log_rows(
     titles = 0  # the rows above each node's boxes
     if rows >= TITLED_FROM:
         titles = 2 if rows >= TWO_TITLES_FROM else 1
-    logs = [_log(node) for node in seen]
+    logs = [_log(node) for node in contexts]
     is_titled = bool(titles)
     is_wordy = bool(titles) or width >= WIDE_FROM
     labels = [
         _label(node, has_role=has_roles or is_titled, is_wordy=is_wordy, has_timer=has_timers)
-        for node in seen
+        for node in contexts
     ]
     if is_titled:
         labels = [
-            _title(node, label, titles, width) for node, label in zip(seen, labels, strict=True)
+            _title(node, label, titles, width) for node, label in zip(contexts, labels, strict=True)
         ]
     elif rows == 1:
         labels = [[(*name, *state) if is_wordy or has_roles else name] for name, state in labels]
@@ -71,46 +82,48 @@ def log_rows(
     return [fit(row, width) for row in found]
 
 
-def _title(seen: cells.Seen, label: Sequence[Row], rows: int, width: int) -> list[Row]:
+def _title(context: cells.NodeContext, label: Sequence[Row], rows: int, width: int) -> list[Row]:
     """Return a label that stands above the boxes. It has room for the role's note, and for more words."""
     name, state = label
-    if note := standing_of(seen).note:
+    if note := standing_of(context).note:
         name += ((f" ({note})", "warn"),)
-    if votes_note(seen.reading) and not seen.view.hides("vote"):
+    if votes_note(context.reading) and not context.view.hides("vote"):
         room = width - width_of(state[:-1] if rows > 1 else (*name, *state[:-1]))
-        state = *state[:-1], (votes_note(seen.reading, room), "candidate")
+        state = *state[:-1], (votes_note(context.reading, room), "candidate")
     if rows > 1:
         return [name, state]
     return [(*name, *state) if width_of((*name, *state)) <= width else name]
 
 
-def _log(seen: cells.Seen) -> Log | None:
+def _log(context: cells.NodeContext) -> Log | None:
     """Return a node's log as the viewer may see it; None if the node has reported no log."""
-    view = seen.view
-    if seen.state is None or not seen.part.knows("commit"):
+    view = context.view
+    if context.state is None or not context.node_frame.knows("commit"):
         return None
-    state = replace(seen.state, contents=()) if view.hides_contents else seen.state
-    is_old = not (seen.part.fresh and seen.part.group(view.group))
-    is_old = is_old or is_outdated(seen.frame, seen.part, state)
+    state = replace(context.state, contents=()) if view.hides_contents else context.state
+    is_old = not (context.node_frame.fresh and context.node_frame.group(view.group))
+    is_old = is_old or is_outdated(context.frame, context.node_frame, state)
     return Log(state, is_old, has_terms=not view.hides("term"), has_commit=not view.hides("commit"))
 
 
-def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool) -> list[Row]:
+def _label(
+    context: cells.NodeContext, *, has_role: bool, is_wordy: bool, has_timer: bool
+) -> list[Row]:
     """Return the name with the role, and the term with the vote."""
-    standing = standing_of(seen)
-    view = seen.view
+    standing = standing_of(context)
+    view = context.view
     style = {"leader": "crown", "down": "alarm"}.get(standing.style, standing.style)
     name: Row = (
-        ("▸" if seen.part.node == view.selected else " ", "cursor"),
-        (cells.name(seen)[0], "strong"),
-        ((has_timer and timer_level(seen)) or " ", "bar"),
+        ("▸" if context.node_frame.node == view.selected else " ", "cursor"),
+        (cells.name(context)[0], "strong"),
+        ((has_timer and timer_level(context)) or " ", "bar"),
         (standing.title if has_role else standing.sign, style),
     )
     state: Row = ()
     if has_role and not view.hides("term"):
-        state += (" term " if is_wordy else " t", "dim"), cells.term(seen)
-    vote, style = cells.voted_for(seen)
-    votes = votes_note(seen.reading, 0)
+        state += (" term " if is_wordy else " t", "dim"), cells.term(context)
+    vote, style = cells.voted_for(context)
+    votes = votes_note(context.reading, 0)
     if (vote == UNKNOWN and not votes) or view.hides("vote"):
         return [name, (*state, (" " * (9 if is_wordy else 4), "dim"))]
     if votes:

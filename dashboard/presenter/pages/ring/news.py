@@ -1,6 +1,9 @@
-"""What the stage says below its picture: the followed write, the last messages in words, faults and events.
+"""What the ring page says below its picture: the followed write, the last messages in words, faults and events.
 
 With a filter, as a lesson sets it, the messages are those of these kinds in the newest term and in its step.
+
+A record's `family` is set if it is routine (heartbeats, appends, reads), and its `fate` is its delivery
+state.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,7 +33,7 @@ ARROWS: Final[dict[str, Span]] = {
 }  # fmt: skip
 
 
-def wants_traffic(frame: ClusterFrame) -> bool:
+def shows_each_message(frame: ClusterFrame) -> bool:
     """Tell whether messages are slow enough to be followed one by one."""
     return cells.is_slow(frame) or bool(frame.held())
 
@@ -40,7 +43,7 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
     frame = picture.frame
     assert frame is not None
     rows: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
-    has_all = wants_traffic(frame) or frame.kind.names_messages or bool(view.messages.only)
+    has_all = shows_each_message(frame) or frame.kind.names_messages or bool(view.messages.only)
     records = _records_to_list(frame, view, traffic.records, has_all=has_all)
     if size.height >= PANE_ROWS:
         left = size.width * 9 // 20
@@ -73,15 +76,23 @@ def _records_to_list(
     Without a filter, heartbeats are left out, and unless `has_all` is set, so are other routine
     messages.
     """
-    found = [r for r in records[-RECORDS_MAX:] if r.sequence > 0 and r.kind != GAP]
+    found = [
+        record for record in records[-RECORDS_MAX:] if record.sequence > 0 and record.kind != GAP
+    ]
     if view.messages.only:
-        states = (part.last_group(view.group) for part in frame.nodes)
+        states = (node_frame.last_group(view.group) for node_frame in frame.nodes)
         term = max((state.term for state in states if state), default=0)
         since_us = view.slide.since_ms * 1_000 if view.slide else 0
         found = list(dropwhile(lambda record: record.fields.get("term", term) < term, found))
-        found = [r for r in found if r.fate == "held" or (r.ended_us or r.at_us) >= since_us]
+        found = [
+            record
+            for record in found
+            if record.fate == "held" or (record.ended_us or record.at_us) >= since_us
+        ]
         return sorted(found, key=lambda record: (bool(record.family), -record.at_us))
-    found = [r for r in found if r.family != HEARTBEATS and (has_all or not r.family)]
+    found = [
+        record for record in found if record.family != HEARTBEATS and (has_all or not record.family)
+    ]
     listed = [record for record in reversed(found) if record.receiver or record.kind in _NODE_STEPS]
     return [record for record in listed if record.fate == "held"] or listed
 
@@ -102,7 +113,7 @@ def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
         more = [(f" (+{held} held)", "dim")] if held and not rows else []
         room = size.width - width_of(more)
         forms = [
-            ((f" {_names(r.sender for r in same)} ", "strong"), *wording)
+            ((f" {_names(record.sender for record in same)} ", "strong"), *wording)
             for wording in _forms(same)
         ]
         form = next((form for form in forms if width_of(form) <= room), fit(forms[-1], room))
@@ -117,8 +128,11 @@ def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
     if (first.kind, first.words, first.fate) != (record.kind, record.words, record.fate):
         return False
     if not record.receiver:
-        return len({r.sender for r in records}) == len(records)
-    return 1 in (len({r.sender for r in records}), len({r.receiver for r in records}))
+        return len({record.sender for record in records}) == len(records)
+    return 1 in (
+        len({record.sender for record in records}),
+        len({record.receiver for record in records}),
+    )
 
 
 def _names(names: Iterable[str]) -> str:

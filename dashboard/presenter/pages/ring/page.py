@@ -1,8 +1,10 @@
-"""The stage, after RaftScope: the ring (`ring`) and the logs (`log_pane`) side by side.
+"""The ring page, after RaftScope: the ring (`ring`) and the logs (`log_pane`) side by side.
 
-Below them are the meanings of the signs and words on the screen, and the `news`. The large view is the stage
+Below them are the meanings of the signs and words on the screen, and the `news`. The large view is the ring page
 for a projector: it gives the picture the room of the panes. A lesson for beginners hides what it has not
 explained yet (`View.hides`).
+
+A card is the box that the ring draws for a node. A `NodeContext` is one node at the shown moment.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,7 +27,7 @@ from dashboard.presenter.text import Row, fit, spread, width_of
 from dashboard.presenter.view import Picture, Size, View
 
 BOTH_FROM: Final = 64
-"""A narrower stage has only the ring, and a narrower large view only the logs."""
+"""A narrower page has only the ring, and a narrower large view only the logs."""
 RING_WIDTH_MAX: Final = 76
 PANES_FROM: Final = Size(100, 28)
 LEGEND_ROWS: Final = 2
@@ -55,18 +57,18 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     plan = None if frame is None else _plan(frame, view, size)
     if frame is None or plan is None:
         return brief_rows(picture, view, size)
-    seen = cells.seen_by_node(picture, frame, view)
+    contexts = cells.node_contexts(picture, frame, view)
     height = plan.ring.height
     flights = _flights(frame, traffic, traffic.until_ms or picture.now_ms)
     panes: list[list[Row]] = []
     links: Legend = {}
     if plan.seats is not None:
-        drawing, links = ring_rows(seen, plan.seats, plan.ring, flights)
+        drawing, links = ring_rows(contexts, plan.seats, plan.ring, flights)
         panes.append(drawing)
-    meanings = [*_votes(seen.values()), *_spelled(links), *_role_meanings(seen.values())]
+    meanings = [*_votes(contexts.values()), *_spelled(links), *_role_meanings(contexts.values())]
     if plan.logs_width:
         nodes, rows_per_node = places(frame, view, height)
-        shown = [seen[part.node] for part in nodes]
+        shown = [contexts[node_frame.node] for node_frame in nodes]
         logs = log_rows(
             shown,
             rows_per_node,
@@ -170,18 +172,20 @@ def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Tra
     return "full speed, sampled" if traffic.records else "full speed, no messages recorded"
 
 
-def _votes(seen: Iterable[cells.Seen]) -> list[Row]:
+def _votes(contexts: Iterable[cells.NodeContext]) -> list[Row]:
     """Return a legend item about the candidate with the most votes; empty without a candidate."""
-    candidates = [node for node in seen if votes_note(node.reading) and not node.view.hides("vote")]
+    candidates = [
+        node for node in contexts if votes_note(node.reading) and not node.view.hides("vote")
+    ]
     if not candidates:
         return []
     best = max(candidates, key=lambda node: len(node.state.votes) if node.state else 0)
     return [((f"{cells.name(best)[0]}: {votes_note(best.reading)}", "candidate"),)]
 
 
-def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:
+def _role_meanings(contexts: Iterable[cells.NodeContext]) -> list[Row]:
     """Return a legend item for each unusual state that some node is in, such as "FROZEN"."""
-    standings = [standing_of(node) for node in seen]
+    standings = [standing_of(node) for node in contexts]
     found: list[Row] = []
     for word, meaning in MEANINGS.items():
         matching = (standing for standing in standings if standing.word.startswith(word))
@@ -190,7 +194,7 @@ def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:
     return found
 
 
-def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row]:
+def _log_meanings(shown: list[cells.NodeContext], *, has_short_votes: bool) -> list[Row]:
     """Return the legend items that explain the drawn logs."""
     frame = shown[0].frame
     view = shown[0].view
@@ -199,7 +203,7 @@ def _log_meanings(shown: list[cells.Seen], *, has_short_votes: bool) -> list[Row
         found.append(((f"{len(shown)} of {len(frame.nodes)} logs shown: j k", "dim"),))
     if not view.hides("commit"):
         found.append((("┃", "commit"), (" committed up to here", "dim")))
-    if old := [cells.name(node)[0] for node in shown if node.state and not node.part.fresh]:
+    if old := [cells.name(node)[0] for node in shown if node.state and not node.node_frame.fresh]:
         found.append(((f"{','.join(old)}: last known log", "dim"),))
     if has_short_votes and not view.hides("vote"):
         found.append((("✓n1", "text"), (" its vote", "dim")))

@@ -1,4 +1,7 @@
-"""The regions of the ring: a ground for each, and the round trips between them."""
+"""The regions of the ring: a ground for each, and the round trips between them.
+
+A ground is the background colour behind a region's nodes.
+"""
 
 from itertools import product
 from typing import Final
@@ -38,7 +41,7 @@ def draw_distances(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, leader: int | None
 ) -> dict[str, Span]:
     """Label the shortest link between each two regions. Return the legend, which has those without room."""
-    regions = frame.hardware.by_region(part.node for part in frame.nodes)
+    regions = frame.hardware.by_region(node_frame.node for node_frame in frame.nodes)
     legend: dict[str, Span] = {"emulated round trip": ("ms", "mark")} if len(regions) > 1 else {}
     for (region, other_region), time in distances(frame.hardware).items():
         links = list(product(regions.get(region, ()), regions.get(other_region, ())))

@@ -1,6 +1,9 @@
 """The ring, after RaftScope: nodes with role, term and election timer, their links, a client, and messages.
 
 Nodes and links come from one frame, and messages from their records (`flights`).
+
+A card is the box that is drawn for a node, and a seat is its place on the ring. A path is the Braille dots of
+a link. A `NodeContext` is one node at the shown moment.
 """
 
 import math
@@ -45,20 +48,20 @@ Legend = dict[str, Span]
 
 
 def ring_rows(
-    seen: Mapping[int, cells.Seen], seats: Seats, size: Size, flights: Flights
+    contexts: Mapping[int, cells.NodeContext], seats: Seats, size: Size, flights: Flights
 ) -> tuple[list[Row], Legend]:
     """Return the drawing in exactly `size`, and the signs of its links."""
-    first = next(iter(seen.values()))
+    first = next(iter(contexts.values()))
     frame = first.frame
     view = first.view
     sketch, sides, legend = _divide(frame, view, seats, size)
-    for node, node_seen in seen.items():
+    for node, context in contexts.items():
         area = seats.areas[node]
-        for y, row in enumerate(_card(node_seen, area), area.y):
+        for y, row in enumerate(_card(context, area), area.y):
             sketch.write(area.x, y, row)
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
-    for node, node_seen in seen.items():
-        _draw_note(sketch, node_seen, seats.areas[node], size)
+    for node, context in contexts.items():
+        _draw_note(sketch, context, seats.areas[node], size)
     legend |= _draw_links(sketch, seats, frame, view, sides)
     replies = _draw_client(sketch, seats, frame)
     if frame.emulation is not None:
@@ -73,7 +76,7 @@ def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
     They are ordered by region and name, but each side of a partition stays together. If the uncut
     links form a single cycle, the nodes follow that cycle.
     """
-    nodes = [part.node for part in listed(frame)]
+    nodes = [node_frame.node for node_frame in listed(frame)]
     cut = frame.cut_links()
     if frame.emulation and (regions := frame.hardware.by_region(nodes)):
         nodes = [node for members in regions.values() for node in members]
@@ -135,18 +138,20 @@ def _side(frame: ClusterFrame, view: View, nodes: tuple[int, ...], number: int) 
 # ---- nodes -------------------------------------------------------------------------------------
 
 
-def standing_of(seen: cells.Seen) -> Standing:
+def standing_of(context: cells.NodeContext) -> Standing:
     """Return a node's state. Until a lesson has shown the roles, a node just runs."""
-    return RUNNING if seen.part.fresh and seen.view.hides("leader") else seen.standing
+    return (
+        RUNNING if context.node_frame.fresh and context.view.hides("leader") else context.standing
+    )
 
 
-def _card(seen: cells.Seen, area: Area) -> list[Row]:
+def _card(context: cells.NodeContext, area: Area) -> list[Row]:
     """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
-    standing = standing_of(seen)
-    is_selected = seen.part.node == seen.view.selected
-    name = cells.name(seen)[0]
-    term = scaled(seen.figure("term"), 4) if seen.state else ""
-    term = "" if seen.view.hides("term") else term
+    standing = standing_of(context)
+    is_selected = context.node_frame.node == context.view.selected
+    name = cells.name(context)[0]
+    term = scaled(context.figure("term"), 4) if context.state else ""
+    term = "" if context.view.hides("term") else term
     badge = {"leader": "crown", "down": "alarm", "candidate": "held"}.get(standing.style)
     cursor = "▸" if is_selected else " "
     if area.height < 3:
@@ -156,13 +161,17 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
             text += standing.sign
         if term and len(text + term) + 3 <= area.width:
             text += f" t{term}"
-        first = spread([(text, style)], [(timer_level(seen), "bar selected")], area.width, style)
-        if seen.frame.emulation and len(text) + 2 > area.width:  # the name matters more
+        first = spread([(text, style)], [(timer_level(context), "bar selected")], area.width, style)
+        if context.frame.emulation and len(text) + 2 > area.width:  # the name matters more
             first = fit([(text, style)], area.width, style)
         return [first, fit([(standing.title, style)], area.width, style)][: area.height]
-    leads = seen.state is not None and seen.state.role == "leader" and not seen.view.hides("leader")
+    leads = (
+        context.state is not None
+        and context.state.role == "leader"
+        and not context.view.hides("leader")
+    )
     signs = "╔╗╚╝═║" if leads else "╭╮╰╯─│"
-    if not seen.part.fresh:
+    if not context.node_frame.fresh:
         signs = "╭╮╰╯╌╎"
     edge = "dim" if standing.style == "follower" else standing.style
     inner = area.width - 2
@@ -172,12 +181,12 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     if term:
         term_label = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
     title += (flat,) * (inner - width_of(title) - len(term_label))
-    title += ((term_label, cells.term(seen)[1]),)
+    title += ((term_label, cells.term(context)[1]),)
     body = [(standing.title, badge or standing.style)]
     commit = ""
-    if seen.state is not None and not seen.view.is_for_beginners:
+    if context.state is not None and not context.view.is_for_beginners:
         # The log beside it has this state, which can be newer than a leader's own status.
-        commit = f"commit {scaled(seen.state.commit if seen.part.knows('commit') else None, 7)}"
+        commit = f"commit {scaled(context.state.commit if context.node_frame.knows('commit') else None, 7)}"
     body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
@@ -185,41 +194,43 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
             (side, *fit([(text.center(inner), style)], inner), side)
             for text, style in body[: area.height - 2]
         ),
-        (corners[2], *_timer(seen, inner, flat), corners[3]),
+        (corners[2], *_timer(context, inner, flat), corners[3]),
     ]
 
 
-def _draw_note(sketch: Sketch, seen: cells.Seen, area: Area, size: Size) -> None:
+def _draw_note(sketch: Sketch, context: cells.NodeContext, area: Area, size: Size) -> None:
     """Write a role's note, such as "cut off", below or above a node's box if the box has no row for it."""
-    if (note := standing_of(seen).note) and 1 < area.height < 4:
+    if (note := standing_of(context).note) and 1 < area.height < 4:
         for corner, y in (("╰", area.y + area.height), ("╭", area.y - 1)):
             place = Area(area.x, y, area.width, 1).centre
             if y < size.height and sketch.label([place], ((f"{corner} {note}", "warn"),)):
                 return
 
 
-def timer_level(seen: cells.Seen) -> str:
+def timer_level(context: cells.NodeContext) -> str:
     """Return what is left of a node's election timer, in one cell; empty if it does not run."""
-    share = _timer_share(seen)
+    share = _timer_share(context)
     return "" if share is None else _LEVELS[round(share * (len(_LEVELS) - 1))]
 
 
-def _timer_share(seen: cells.Seen) -> float | None:
+def _timer_share(context: cells.NodeContext) -> float | None:
     """Return the remaining fraction of a node's election timer; None if it does not run or a lesson hides it."""
-    return None if seen.view.hides("timer") else seen.part.timer_share(seen.view.group)
+    return (
+        None if context.view.hides("timer") else context.node_frame.timer_share(context.view.group)
+    )
 
 
-def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
+def _timer(context: cells.NodeContext, width: int, flat: Span) -> Row:
     """Draw the lower border: the time that is left, and its seconds or a candidate's votes."""
-    share = _timer_share(seen)
-    if cells.timer(seen)[0] == "quiet" and not seen.view.hides("timer"):
+    share = _timer_share(context)
+    if cells.timer(context)[0] == "quiet" and not context.view.hides("timer"):
         return (flat,) * (width - 7) + ((" quiet ", "dim"),)
-    if share is None or seen.state is None:
+    if share is None or context.state is None:
         return (flat,) * width
-    seconds = seen.state.timer_ns / 1e9
-    is_slow = cells.is_slow(seen.frame)
+    seconds = context.state.timer_ns / 1e9
+    is_slow = cells.is_slow(context.frame)
     note = (f" {seconds:.1f}s" if is_slow else ""), "dim"
-    if votes := votes_note(seen.reading, 0):
+    if votes := votes_note(context.reading, 0):
         note = f" {votes}", "candidate"
     room = width - len(note[0])
     filled = math.ceil(share * room)
@@ -229,7 +240,11 @@ def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
 
 def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
     """Join the client with the nodes that answer it."""
-    rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
+    rates = {
+        node_frame.node: node_frame.rates.acks_per_s
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.rates
+    }
     area = seats.areas[CLIENT]
     total = sum(rates.values())
     sketch.write(area.x, area.y, ((" clients ", "replay" if total else "dim selected"),))
@@ -254,7 +269,7 @@ def _draw_links(
     }
     cut = frame.cut_links()
     leader = frame.leader(view.group)
-    alive = [part.node for part in listed(frame) if part.process.state.alive]
+    alive = [node_frame.node for node_frame in listed(frame) if node_frame.process.state.alive]
     if frame.emulation is not None:  # regions change who is a neighbour
         alive = [node for node in seats.areas if node in alive]
     lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
@@ -300,9 +315,9 @@ def _draw_flights(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight], *, is_sample: bool
 ) -> None:
     """Draw each message at its place on its link, with a short trail of dots behind it."""
-    numbers = {frame.names(part.node): part.node for part in frame.nodes}
+    numbers = {frame.names(node_frame.node): node_frame.node for node_frame in frame.nodes}
     # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
-    dead = {part.node for part in frame.nodes if not part.fresh}
+    dead = {node_frame.node for node_frame in frame.nodes if not node_frame.fresh}
     cut = frame.cut_links()
     closed = cut | {link for link in seats.paths if dead.intersection(link)}
 

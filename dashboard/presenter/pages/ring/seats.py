@@ -1,4 +1,7 @@
-"""Where the ring has its nodes, its client and its links. That depends only on their number and the size."""
+"""Where the ring has its nodes, its client and its links. That depends only on their number and the size.
+
+A card is the box that is drawn for a node, and a seat is its place on the ring.
+"""
 
 import math
 from collections.abc import Mapping, Sequence

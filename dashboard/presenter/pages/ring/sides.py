@@ -3,6 +3,8 @@
 A side covers its cards and the links between them. Every point of the picture belongs to the nearest side, and
 the wall stands where two sides meet. So the nodes keep their seats, and no link within a side crosses the wall.
 A point is half a cell, which is about square.
+
+A card is the box that is drawn for a node. A side's ground is its background colour.
 """
 
 import math

@@ -11,10 +11,10 @@ from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.figures import megabytes
 from cluster.emulator.status.nodes import NodeRates
 from cluster.emulator.status.states import ProcessState
-from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
-from dashboard.presenter.pages.cluster.page import cluster_rows, essence
+from dashboard.presenter.chrome.fault_menu import Choice, FaultMenu, menu_rows
+from dashboard.presenter.pages.cluster.page import cluster_rows, redraw_key
 from dashboard.presenter.pages.overview.page import overview_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import (
@@ -31,7 +31,7 @@ SMALL, MIDDLE, LARGE = Size(80, 24), Size(120, 36), Size(200, 50)
 
 
 def screen(frames, size=SMALL, **view):
-    return compose(picture_of(frames), View(**view), size, Beside())
+    return compose(picture_of(frames), View(**view), size, PageInputs())
 
 
 def row_of(rows, name):
@@ -107,9 +107,9 @@ def test_a_node_that_replays_its_log_is_behind_only_by_its_commit_index():
 
 def test_an_idle_first_page_is_painted_once_a_second_and_a_change_at_once():
     (frame,) = frames_of("healthy", 3, end_ms=0)
-    assert essence(replace(frame, unix_ms=frame.unix_ms + 100), 0) == essence(frame, 0)
+    assert redraw_key(replace(frame, unix_ms=frame.unix_ms + 100), 0) == redraw_key(frame, 0)
     for node in (node_of(3, 3, 0, "killed"), node_of(3, 3, 0, term=8), node_of(3, 3, 100)):
-        assert essence(replace(frame, nodes=(*frame.nodes[:2], node)), 0) != essence(frame, 0)
+        assert redraw_key(replace(frame, nodes=(*frame.nodes[:2], node)), 0) != redraw_key(frame, 0)
 
 
 def test_only_the_leader_and_broken_nodes_are_inverse():
@@ -215,5 +215,5 @@ def test_an_idle_cluster_says_how_to_get_a_load_where_that_works():
 
 @pytest.mark.parametrize(("width", "end"), [(31, "gone; its log stays"), (30, "gone …")])
 def test_a_narrow_fault_menu_drops_a_whole_clause(width, end):
-    menu = ChordView("n1", "", (Choice("k", "kill", "gone; its log stays"),))
+    menu = FaultMenu("n1", "", (Choice("k", "kill", "gone; its log stays"),))
     assert plain(menu_rows(menu, Size(width, 5))[0]).rstrip().endswith(end)

@@ -8,7 +8,7 @@ import pytest
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.narrator import narrate
 from dashboard.presenter.parts.events import event_rows, news_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Size, View
 from dashboard.screen.controller import Controller
@@ -40,7 +40,7 @@ def has(rows, *words):
 
 
 def screen(picture, size):
-    return screen_text(compose(picture, View(), size, Beside()))
+    return screen_text(compose(picture, View(), size, PageInputs()))
 
 
 @PANES

@@ -11,9 +11,9 @@ from cluster.emulator.load.run import LoadReport
 from cluster.emulator.status.elections import REASONS
 from cluster.emulator.status.events import Event
 from dashboard.cli.testing.load import _print
-from dashboard.presenter.parts.cells import per_fsync, seen_by_node
+from dashboard.presenter.parts.cells import node_contexts, per_fsync
 from dashboard.presenter.parts.events import newest_event_rows
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import width_of
 from dashboard.presenter.view import Size, Slide, View
 from dashboard.screen.themes import THEMES, style_of
@@ -46,14 +46,14 @@ def nodes_of(count, *, timeout_ms=150, left_ms=90, rate=850):
 
 
 def text_of(parts, size, events=EVENTS, **view):
-    rows = compose(picture_of([frame_of(10_000, parts, events)]), View(**view), size, Beside())
+    rows = compose(picture_of([frame_of(10_000, parts, events)]), View(**view), size, PageInputs())
     assert [width_of(row) for row in rows] == [size.width] * size.height
     return screen_text(rows)
 
 
 def shown(rig, size):
     controller = rig.controller
-    return screen_text(compose(controller.picture, controller.view, size, controller.beside))
+    return screen_text(compose(controller.picture, controller.view, size, controller.page_inputs))
 
 
 def words(text):
@@ -201,7 +201,7 @@ def test_entries_per_fsync_keeps_its_last_value_until_the_node_restarts():
         part = nodes_of(3)[0]
         rates = [None if v == "down" else replace(part.rates, entries_per_fsync=v) for v in values]
         frames = [frame_of(1_000 * n, [replace(part, rates=r)]) for n, r in enumerate(rates)]
-        return per_fsync(seen_by_node(picture_of(frames), frames[-1], View())[1])
+        return per_fsync(node_contexts(picture_of(frames), frames[-1], View())[1])
 
     assert cell(85.0, 1.0) == ("1.0", "strong")
     assert cell(85.0, 1.0, None, None) == ("1.0", "dim")

@@ -25,7 +25,7 @@ SMALL, MIDDLE = Size(80, 24), Size(120, 36)
 
 def rows_of(rig, size=MIDDLE):
     controller = rig.controller
-    rows = compose(controller.picture, controller.view, size, controller.beside)
+    rows = compose(controller.picture, controller.view, size, controller.page_inputs)
     assert [width_of(row) for row in rows] == [size.width] * size.height
     return rows
 

@@ -13,7 +13,7 @@ from cluster.emulator.status.symbols import MEANINGS, OBSTACLES
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring.logs import Log, box_rows, grid_for
 from dashboard.presenter.pages.ring.page import node_at, ring_page
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, Slide, View
 from tests.dashboard.log_scenes import append, cluster, record
@@ -26,7 +26,7 @@ SLIDE = Slide("A lesson", "n: next", (("One line.", "text"),) * 6, large=True)
 
 def screen(frame, size=SMALL, slide=SLIDE, records=()):
     view = View().with_slide(slide) if slide else View(page="ring", large=True)
-    return compose(picture_of([frame]), view, size, Beside(traffic=Traffic(records=records)))
+    return compose(picture_of([frame]), view, size, PageInputs(traffic=Traffic(records=records)))
 
 
 def test_five_nodes_below_a_slide_have_their_ring_their_logs_and_their_messages():
@@ -166,7 +166,7 @@ def test_a_candidate_says_how_many_votes_it_has_and_needs(size):
 
 @pytest.mark.parametrize("nodes", [3, 5, 9])
 def test_a_notice_shares_four_rows_with_the_legend_and_does_not_move_the_picture(nodes):
-    picture, beside = picture_of([cluster(nodes)]), Beside(traffic=Traffic(records=[HELD]))
+    picture, beside = picture_of([cluster(nodes)]), PageInputs(traffic=Traffic(records=[HELD]))
 
     def lines(notice):
         view = View(page="ring", notice=notice)

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from dashboard.presenter.pages.wal import Tail
-from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.presenter.page_data import BESIDE, frame_sight, reported, wal_sight
 from tests.dashboard.scenes import frame_of as make_frame
@@ -21,7 +21,7 @@ def test_the_microscope_has_room_to_say_what_is_durable(width):
     picture = picture_of(frames_of("healthy", 3, end_ms=0))
     durable = picture.frame.node(2).snapshot.wal.durable_position
     frames = frame_sight(0, position=durable - 1024), frame_sight(2, durable, b"[b]{}\x1b")
-    beside = Beside(sight=wal_sight(frames=frames, reported=reported(durable, 1024)))
+    beside = PageInputs(sight=wal_sight(frames=frames, reported=reported(durable, 1024)))
     text = screen_text(compose(picture, View(page="wal", selected=2), Size(width, 24), beside))
     assert re.search(r"7 +100 +1 committed +put colour = blue", text)
     assert re.search(r"116-123 .* 2 committed +2 of 8 entries: NOT DURABLE", text)
@@ -64,7 +64,7 @@ def test_a_narrow_microscope_shows_whole_sizes_and_the_checksums():
 )
 def test_what_is_durable_is_the_word_of_the_node_and_not_of_its_files(wal, words):
     picture = picture_of(frames_of("healthy", 3, end_ms=0))
-    beside = Beside(sight=wal_sight(reported=wal))
+    beside = PageInputs(sight=wal_sight(reported=wal))
     assert words in screen_text(
         compose(picture, View(page="wal", selected=2), Size(80, 24), beside)
     )

@@ -1,4 +1,8 @@
-"""The fault menu (key `x`): makes keys and descriptions from the table of actions."""
+"""The fault menu (key `x`): makes keys and descriptions from the table of actions.
+
+A verb is an `Action` of the fault table, such as kill or net-isolate. A selector names the nodes that it acts
+on.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -14,7 +18,7 @@ from cluster.emulator.status.parts import part_of
 from cluster.emulator.status.readiness import spare_nodes
 from cluster.emulator.status.regions import dangers
 from cluster.emulator.status.symbols import has_roles, standings
-from dashboard.presenter.chrome.fault_menu import Choice, ChordView
+from dashboard.presenter.chrome.fault_menu import Choice, FaultMenu
 from dashboard.presenter.parts.cells import is_slow
 from node.faults.fields import FOR_MS_MAX
 from node.hardware.machines import REGION
@@ -39,38 +43,40 @@ REGION_KEY: Final = "R"
 _FOR_ONE_NODE: Final = ("lead", "replace")
 
 
-def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None) -> str:
+def _refusal(action: Action, node_frame: NodeFrame | None, frame: ClusterFrame | None) -> str:
     """Say why a verb does not apply to a node now; empty if it does, or if that is unknown."""
-    if part is None or frame is None:
+    if node_frame is None or frame is None:
         return ""
-    if part.process.state not in states_for(action, frame.kind):
-        return f"{frame.names(part.node)} is {part.process.state.value}"
-    if action.name == "promote" and part.node not in frame.learners():
-        return f"{frame.names(part.node)} is not a learner"
-    if action.name == "lead" and part.node in frame.learners():
-        return f"{frame.names(part.node)} is a learner"
-    if action.group != "disk" or action.word == "heal" or part.disk is not None:
+    if node_frame.process.state not in states_for(action, frame.kind):
+        return f"{frame.names(node_frame.node)} is {node_frame.process.state.value}"
+    if action.name == "promote" and node_frame.node not in frame.learners():
+        return f"{frame.names(node_frame.node)} is not a learner"
+    if action.name == "lead" and node_frame.node in frame.learners():
+        return f"{frame.names(node_frame.node)} is a learner"
+    if action.group != "disk" or action.word == "heal" or node_frame.disk is not None:
         return ""
     is_watched = frame.knobs is not None and frame.knobs.power_loss
-    if lacks_wal(part, frame.kind) and not is_watched:
-        return f"{frame.names(part.node)} has not used the service wal"
+    if lacks_wal(node_frame, frame.kind) and not is_watched:
+        return f"{frame.names(node_frame.node)} has not used the service wal"
     if frame.kind.needs_watcher and action.name in frame.kind.needs_power_loss and not is_watched:
         return "needs power-loss mode (K)"
     return ""
 
 
 def choices_for(
-    actions: Sequence[Action], part: NodeFrame | None = None, frame: ClusterFrame | None = None
+    actions: Sequence[Action],
+    node_frame: NodeFrame | None = None,
+    frame: ClusterFrame | None = None,
 ) -> tuple[Choice, ...]:
     """Return every verb as a choice, for a node if one is given."""
     found: list[Choice] = []
     for action in actions:
         key = action.key
-        refusal = _refusal(action, part, frame)
+        refusal = _refusal(action, node_frame, frame)
         other = next(
             (choice.name for choice in found if choice.key == key and not choice.refused), None
         )
-        if part is not None and other is not None and not refusal:
+        if node_frame is not None and other is not None and not refusal:
             refusal = f"{key} is {other}"
         effect = effect_of(action, frame.kind if frame else None) or action.help
         effect = effect.removesuffix(f", {_lasts(action, None)}")
@@ -83,18 +89,18 @@ def choices_for(
 
 
 def action_for(
-    actions: Sequence[Action], key: str, part: NodeFrame, frame: ClusterFrame
+    actions: Sequence[Action], key: str, node_frame: NodeFrame, frame: ClusterFrame
 ) -> Action | None:
     """Return the verb of a second key that applies to a node now; None if there is none."""
     for action in actions:
-        if action.key == key and not _refusal(action, part, frame):
+        if action.key == key and not _refusal(action, node_frame, frame):
             return action
     return None
 
 
 def selector_for(action: Action, frame: ClusterFrame, node: int) -> str:
     """Return the nodes that a key acts on: the selected one, and for a partition the largest minority with it."""
-    nodes = [part.node for part in frame.around(node).nodes]
+    nodes = [node_frame.node for node_frame in frame.around(node).nodes]
     if action.name != PARTITION or node not in nodes:
         return frame.names(node)
     minority = max(1, (len(nodes) - 1) // 2)
@@ -123,19 +129,23 @@ def _lasts(action: Action, frame: ClusterFrame | None) -> str:
 
 def absence(frame: ClusterFrame, node: int) -> str:
     """Say that a node was removed; empty if the frame has it."""
-    is_there = any(part.node == node for part in frame.nodes)
+    is_there = any(node_frame.node == node for node_frame in frame.nodes)
     return "" if is_there else f"{frame.names(node)} has left the cluster"
 
 
-def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> ChordView:
+def node_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:
     """Return the content of the fault menu for one node."""
     if why := absence(frame, node):
-        return ChordView(frame.names(node), why, ())
-    part = frame.node(node)
+        return FaultMenu(frame.names(node), why, ())
+    node_frame = frame.node(node)
     standing = standings(frame, group)[node]
-    pid = f" · pid {part.process.pid}" if part.process.pid else ""
-    state = part.group(group)
-    term = f" term {state.term}" if state is not None and part.fresh and part.knows("term") else ""
+    pid = f" · pid {node_frame.process.pid}" if node_frame.process.pid else ""
+    state = node_frame.group(group)
+    term = (
+        f" term {state.term}"
+        if state is not None and node_frame.fresh and node_frame.knows("term")
+        else ""
+    )
     part_name = part_of(frame, node)
     of = f" of {part_name}" if part_name else ""
     target = f"{frame.names(node)}{of} {standing.noted}{term}{pid}"
@@ -143,22 +153,22 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
         replace(choice, effect=f"splits {selector_for(action, frame, node)} from the other nodes")
         if action.name == PARTITION
         else choice
-        for action, choice in zip(actions, choices_for(actions, part, frame), strict=True)
+        for action, choice in zip(actions, choices_for(actions, node_frame, frame), strict=True)
     ]
     if region := frame.hardware.region(node):
         choices.append(Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
     choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
-    return ChordView(target, _outlook(frame.around(node), node, group), tuple(choices))
+    return FaultMenu(target, _outlook(frame.around(node), node, group), tuple(choices))
 
 
-def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> ChordView:
+def region_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:
     """Return the content of the fault menu for the whole region of a node."""
-    view = chord_view(
+    view = node_menu(
         frame, node, group, [action for action in actions if action.name not in _FOR_ONE_NODE]
     )
     if absence(frame, node) or not (region := frame.hardware.region(node)):
         return view
-    nodes = frame.hardware.by_region(part.node for part in frame.nodes)[region]
+    nodes = frame.hardware.by_region(node_frame.node for node_frame in frame.nodes)[region]
     effects = {
         PARTITION: f"splits {region} from the other regions",
         "region": f"back to {frame.names(node)} alone",
@@ -170,13 +180,13 @@ def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Ac
     outlook = ""
     if danger is not None:
         outlook = f"{danger} {region}" if danger else f"{region} may fail"
-    return ChordView(f"{REGION}{region} ({frame.names.join(nodes)})", outlook, choices)
+    return FaultMenu(f"{REGION}{region} ({frame.names.join(nodes)})", outlook, choices)
 
 
 def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     """Say what a group could still do without this node."""
     if not has_roles(frame) or any(not part.needs_majority for part in frame.parts):
-        running = sum(part.fresh for part in frame.nodes if part.node != node)
+        running = sum(node_frame.fresh for node_frame in frame.nodes if node_frame.node != node)
         return counted(running, "other node runs", "other nodes run")
     reachable = set(frame.connected(group))
     others = set(frame.connected(group, without=node))
