@@ -151,27 +151,25 @@ def sample_of(frame: ClusterFrame) -> Sample:
         _group_state(frame, group) for group in range(min(frame.groups, GROUPS_KEPT_MAX))
     )
     members = tuple(node_frame.node for node_frame in frame.nodes)
-    rates = [node_frame.rates if node_frame.fresh else None for node_frame in frame.nodes]
-    logs = [
-        rate if node_frame.knows("wal") else None
-        for node_frame, rate in zip(frame.nodes, rates, strict=True)
-    ]
-    applied = array("f", [nan if rate is None else rate.applied_per_s for rate in logs])
     ages = [node_frame.snapshot_age_ms or 0 for node_frame in frame.nodes if node_frame.fresh]
-    values = (nan if rate is None else rate.shown_entries_per_fsync for rate in rates)
-    idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
-    per_fsync = array("f", [idle if value is None else value for value in values])
+    applied, per_fsync, written = _rates_by_node(frame)
     leader = groups[0][0] if groups else 0
-    leader_rates = rates[members.index(leader)] if leader else None
-    sent = (PACKETS_OUT.of(Reading(frame, node_frame)) for node_frame in frame.nodes)
+    leader_rates = None
+    if leader and frame.node(leader).fresh:
+        leader_rates = frame.node(leader).rates
+    packets = array("f")
+    if has_packets(frame):
+        for node_frame in frame.nodes:
+            sent = PACKETS_OUT.of(Reading(frame, node_frame))
+            packets.append(nan if sent is None else sent)
     return Sample(
-        frame.unix_ms,
-        groups,
-        members,
-        applied,
+        unix_ms=frame.unix_ms,
+        groups=groups,
+        members=members,
+        applied=applied,
         age_ms=min(ages, default=0),
         per_fsync=per_fsync,
-        written=array("f", [nan if rate is None else rate.shown_bytes_per_s for rate in rates]),
+        written=written,
         halted=tuple(
             node_frame.node
             for node_frame in frame.nodes
@@ -183,10 +181,29 @@ def sample_of(frame: ClusterFrame) -> Sample:
         syncs=syncs_of(frame),
         clients=frame.clients,
         unknown=tuple(filter(frame.is_leader_unknown, range(len(groups)))),
-        packets=array(
-            "f", [nan if rate is None else rate for rate in sent] if has_packets(frame) else []
-        ),
+        packets=packets,
     )
+
+
+def _rates_by_node(frame: ClusterFrame) -> tuple[array[float], array[float], array[float]]:
+    """Return each node's applied entries per second, entries per fsync, and bytes per second; NaN if unknown."""
+    # `_IDLE` lets the history keep a node's earlier value, which is misleading once syncing is off.
+    without_fsync = nan if frame.knobs and not frame.knobs.is_durable else _IDLE
+    applied = []
+    per_fsync = []
+    written = []
+    for node_frame in frame.nodes:
+        rates = node_frame.rates if node_frame.fresh else None
+        if rates is None:
+            applied.append(nan)
+            per_fsync.append(nan)
+            written.append(nan)
+            continue
+        applied.append(rates.applied_per_s if node_frame.knows("wal") else nan)
+        entries = rates.shown_entries_per_fsync
+        per_fsync.append(without_fsync if entries is None else entries)
+        written.append(rates.shown_bytes_per_s)
+    return array("f", applied), array("f", per_fsync), array("f", written)
 
 
 def _group_state(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
@@ -259,8 +276,8 @@ class History:
 
     def at(self, unix_ms: int) -> Sample | None:
         """Return the newest sample at or before a time."""
-        place = bisect_right(self._samples, unix_ms, key=_time_ms)
-        return self._samples[place - 1] if place else None
+        index = bisect_right(self._samples, unix_ms, key=_time_ms)
+        return self._samples[index - 1] if index else None
 
     def series(self, unix_ms: int, step_ms: int, steps: int) -> list[Sample]:
         """Return samples at equal distances up to a time; empty ones where nothing is known.
@@ -284,14 +301,14 @@ class History:
         if group >= GROUPS_KEPT_MAX:
             return None
         end = bisect_right(self._samples, unix_ms, key=_time_ms)
-        place = bisect_right(self._samples, commit, hi=end, key=lambda sample: _high(sample, group))
-        if place == end:
+        index = bisect_right(self._samples, commit, hi=end, key=lambda sample: _high(sample, group))
+        if index == end:
             return None
         reported_ms = unix_ms - self._samples[end - 1].age_ms
-        surely_ms = reported_ms - self._samples[place].reported_ms
-        if place == 0:
+        surely_ms = reported_ms - self._samples[index].reported_ms
+        if index == 0:
             return Lag(surely_ms, True, surely_ms)
-        return Lag(reported_ms - self._samples[place - 1].reported_ms, False, surely_ms)
+        return Lag(reported_ms - self._samples[index - 1].reported_ms, False, surely_ms)
 
     def commit_rate(self, group: int, unix_ms: int) -> float | None:
         """Return a group's commits per second over the last second; None if unknown."""
@@ -338,6 +355,7 @@ def _following(previous: Sample, sample: Sample) -> Sample:
 
 
 def _time_ms(sample: Sample) -> int:
+    """Return a sample's time, as the key for bisection."""
     return sample.unix_ms
 
 

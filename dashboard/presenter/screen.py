@@ -78,7 +78,7 @@ def layout(view: View, size: Size) -> Layout:
     return Layout(page=size.height - sum(heights.values()), **heights)
 
 
-def page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tuple[Row, ...]:
+def page_rows(picture: Picture, view: View, size: Size, page_inputs: PageInputs) -> tuple[Row, ...]:
     """Return the open page."""
     pages: dict[Page, Callable[[], tuple[Row, ...]]] = {
         "main": lambda: cluster_rows(picture, view, size),

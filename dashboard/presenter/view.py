@@ -53,6 +53,16 @@ class Size(NamedTuple):
     width: int
     height: int
 
+    @property
+    def inner_width(self) -> int:
+        """The columns inside a box of this size."""
+        return self.width - 2
+
+    @property
+    def inner_height(self) -> int:
+        """The rows inside a box of this size."""
+        return self.height - 2
+
 
 class Scrolled(tuple[Row, ...]):
     """The rows of a page that shows a part of a list, from `View.scroll` on. The screen adds a scroll bar."""

@@ -131,18 +131,17 @@ class Controller:
 
     @property
     def picture(self) -> Picture:
-        """The frames as of the cursor's time."""
+        """Everything that the pages draw, as of the cursor's time."""
         source = self.source
         time = self.time
-        span = source.span() or (0, 0)
+        oldest_ms, newest_ms = source.span() or (0, 0)
         if time.cursor_ms is not None:  # a kept picture can be older than the source's frames
-            span = min(span[0], time.cursor_ms), span[1]
+            oldest_ms = min(oldest_ms, time.cursor_ms)
         events, later = time.events_around
-        epoch = min([span[0], *(event.unix_ms for event in events[:1])])
+        epoch = min(oldest_ms, events[0].unix_ms) if events else oldest_ms
         if (earlier := self.messages.ring_frame) is not None:
-            events = events[
-                : bisect_right(events, earlier.unix_ms, key=lambda event: event.unix_ms)
-            ]
+            count = bisect_right(events, earlier.unix_ms, key=lambda event: event.unix_ms)
+            events = events[:count]
         return Picture(
             earlier or time.frame,
             time.history,
@@ -150,8 +149,8 @@ class Controller:
             later=later,
             actor=SOMEBODY if self.view.readonly else "you",
             now_ms=time.now_ms,
-            newest_ms=span[1],
-            oldest_ms=span[0],
+            newest_ms=newest_ms,
+            oldest_ms=oldest_ms,
             epoch_ms=epoch,
             clock_ms=self.clock_ms() if self.view.mode == "live" else time.now_ms,
             steps=self.faults.undo_list.all if self.faults.undo_list else (),
@@ -449,8 +448,8 @@ class Controller:
     def neighbour(self, node: int, step: int) -> int:
         """Return the node `step` places after `node` in the list, wrapping around at its ends."""
         known = [node_frame.node for node_frame in listed(self.frame)] if self.frame else [node]
-        place = known.index(node) if node in known else 0
-        return known[(place + step) % len(known)]
+        index = known.index(node) if node in known else 0
+        return known[(index + step) % len(known)]
 
     def select(self, node: int) -> None:
         """Select a node, as a click does."""

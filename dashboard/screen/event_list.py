@@ -20,8 +20,8 @@ class EventList:
         events = filtered(self._time.events, view.filter)
         if not events:
             return None
-        place = bisect_right(events, self._time.now_ms, key=lambda event: event.unix_ms)
-        chosen = events[max(0, place - 1)].sequence
+        index = bisect_right(events, self._time.now_ms, key=lambda event: event.unix_ms)
+        chosen = events[max(0, index - 1)].sequence
         return replace(view, chosen=chosen)
 
     def moved(self, view: View, step: int) -> View:
@@ -29,8 +29,8 @@ class EventList:
         numbers = [event.sequence for event in filtered(self._time.events, view.filter)]
         if not numbers:
             return self.left(view)
-        place = numbers.index(view.chosen) if view.chosen in numbers else len(numbers)
-        return replace(view, chosen=numbers[max(0, min(len(numbers) - 1, place + step))])
+        index = numbers.index(view.chosen) if view.chosen in numbers else len(numbers)
+        return replace(view, chosen=numbers[max(0, min(len(numbers) - 1, index + step))])
 
     def chosen(self, view: View) -> Event | None:
         """Return the selected event, if it still exists."""

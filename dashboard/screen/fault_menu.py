@@ -138,17 +138,7 @@ def node_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Acti
     if why := absence(frame, node):
         return FaultMenu(frame.names(node), why, ())
     node_frame = frame.node(node)
-    standing = standings(frame, group)[node]
-    pid = f" · pid {node_frame.process.pid}" if node_frame.process.pid else ""
-    state = node_frame.group(group)
-    term = (
-        f" term {state.term}"
-        if state is not None and node_frame.fresh and node_frame.knows("term")
-        else ""
-    )
-    part_name = part_of(frame, node)
-    of = f" of {part_name}" if part_name else ""
-    target = f"{frame.names(node)}{of} {standing.noted}{term}{pid}"
+    target = _target_text(frame, node_frame, group)
     choices = [
         replace(choice, effect=f"splits {selector_for(action, frame, node)} from the other nodes")
         if action.name == PARTITION
@@ -159,6 +149,21 @@ def node_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Acti
         choices.append(Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
     choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
     return FaultMenu(target, _outlook(frame.around(node), node, group), tuple(choices))
+
+
+def _target_text(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
+    """Describe a node for the menu's title: "n2 ▲ leader term 3 · pid 4711"."""
+    node = node_frame.node
+    text = frame.names(node)
+    if part_name := part_of(frame, node):
+        text += f" of {part_name}"
+    text += f" {standings(frame, group)[node].noted}"
+    state = node_frame.group(group)
+    if state is not None and node_frame.fresh and node_frame.knows("term"):
+        text += f" term {state.term}"
+    if node_frame.process.pid:
+        text += f" · pid {node_frame.process.pid}"
+    return text
 
 
 def region_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:

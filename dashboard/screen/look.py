@@ -77,6 +77,7 @@ def _theme(name: str) -> Theme:
         )
 
     def colour(style: str, attribute: str = "color") -> str:
+        """Return the text colour of one of our styles, or its background with "bgcolor"."""
         return str(getattr(style_of(name, style), attribute).name)
 
     ground = BACKGROUNDS[name]

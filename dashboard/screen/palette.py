@@ -5,7 +5,7 @@ cluster. `deck` is the controller: the state that all pages share.
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
@@ -197,21 +197,19 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
         first = f"{first}-{rest.pop(0).lower()}".removeprefix("node-")
     node = deck.dialog.node if isinstance(deck.dialog, Palette) else deck.view.selected
     selector = " ".join(rest) or deck.names(node)
-    regions = (
-        deck.frame.hardware.by_region(node_frame.node for node_frame in deck.frame.nodes)
-        if deck.frame and first
-        else {}
-    )
+    regions: Collection[str] = ()
+    if deck.frame and first:
+        regions = deck.frame.hardware.by_region(node_frame.node for node_frame in deck.frame.nodes)
     if regions and not rest and first.partition(":")[0] == REGION[:-1]:
-        verbs = "kill", "start", "partition"
+        verbs = "kill", "start", "partition"  # "region" alone offers these for every region
         offered = (entry for verb in verbs for entry in _verbs(deck, f"{verb} {REGION}", actions))
         return [entry for entry in offered if first in entry.name]
     region_selectors = [
         REGION + region for region in regions if f"{REGION}{region}".startswith(" ".join(rest))
     ]
-    selectors = dict.fromkeys(
-        region_selectors if rest and region_selectors else [selector, *region_selectors]
-    )
+    selectors = region_selectors
+    if not (rest and region_selectors):
+        selectors = list(dict.fromkeys([selector, *region_selectors]))
     same_word = [action.name for action in actions if action.word == first]
     # `loss` is enough for net-loss.
     named = same_word[0] if len(same_word) == 1 else first

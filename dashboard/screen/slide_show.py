@@ -118,14 +118,11 @@ class SlideShow(Closing):
     def slide_for(self, frame: ClusterFrame | None) -> Slide:
         """Return the slide at the cursor. Its text is dimmed if `frame` no longer fits what it says."""
         with self._changed:
-            hints = {"working": self._progress or "working …", "waiting": "n: next"}
-            if self._lab.is_disturbed:
-                hints["waiting"] = "n: restore, go on"
             is_last = self._at == len(self._pages) - 1
-            hint = hints.get(self._state, self._way_on or "the end") if is_last else "n: next"
+            hint = self._last_page_hint() if is_last else "n: next"
             page = self._pages[self._at]
             earlier = sum(other.number == page.number for other in self._pages[: self._at])
-            letter = ascii_lowercase[min(earlier, 25)] if earlier else ""
+            letter = ascii_lowercase[min(earlier, len(ascii_lowercase) - 1)] if earlier else ""
             title = f"{self._lesson.title} · {page.number}{letter}"
             lines = tuple(page.lines)
             if not lines and (previous := self._pages[self._at - 1]).has_question:
@@ -163,6 +160,14 @@ class SlideShow(Closing):
                 total=total,
                 is_restoring=is_restoring,
             )
+
+    def _last_page_hint(self) -> str:
+        """Say what the lesson is doing, or what the next key does, on the newest page."""
+        if self._state == "working":
+            return self._progress or "working …"
+        if self._state == "waiting":
+            return "n: restore, go on" if self._lab.is_disturbed else "n: next"
+        return self._way_on or "the end"
 
     def turn(self, step: int) -> int | None:
         """Go one page forward (1) or back (-1). Return the time to show beside it in Unix ms; None for the present."""

@@ -58,6 +58,7 @@ class _Output(io.FileIO):
 
     @override
     def write(self, written: Any) -> int:
+        """Write to the terminal. If it is gone, claim that everything was written."""
         try:
             return super().write(written)
         except OSError as error:

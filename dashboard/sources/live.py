@@ -86,9 +86,9 @@ class LiveSource:
     def at(self, unix_ms: int) -> ClusterFrame | None:
         """Return the newest frame at or before a time: from memory, or else from the recording."""
         newest = self._newest
-        place = bisect_right(newest, unix_ms, key=_time_ms)
-        if place:
-            return newest[place - 1]
+        index = bisect_right(newest, unix_ms, key=_time_ms)
+        if index:
+            return newest[index - 1]
         span = self.span()
         if span is None or unix_ms < span[0]:
             return None
@@ -257,4 +257,5 @@ class LiveSource:
 
 
 def _time_ms(frame: ClusterFrame) -> int:
+    """Return a frame's time, as the key for bisection."""
     return frame.unix_ms

@@ -50,7 +50,7 @@ def last_before_changes(moments: Sequence[int], events: Iterable[Event]) -> set[
     """
     changes = (event for event in events if event.kind == TUNED or event.kind in FAULTS)
     places = (bisect_left(moments, event.unix_ms) for event in changes)
-    return {moments[place - 1] for place in places if place}
+    return {moments[index - 1] for index in places if index}
 
 
 def samples_of(

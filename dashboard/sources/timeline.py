@@ -120,8 +120,8 @@ class Timeline:
         events = self.events
         if not events or events[-1].unix_ms <= self.now_ms:
             return events, ()
-        place = bisect_right(events, self.now_ms, key=lambda event: event.unix_ms)
-        return events[:place], events[place:]
+        index = bisect_right(events, self.now_ms, key=lambda event: event.unix_ms)
+        return events[:index], events[index:]
 
     def collect(self) -> bool:
         """Read the new frames of a running cluster, wherever the cursor is. Tell whether the screen must be redrawn."""

@@ -5,6 +5,7 @@ A verb is an `Action` of the fault table, such as kill or net-isolate.
 
 import re
 from dataclasses import dataclass
+from math import ceil
 from typing import Final
 
 from dashboard.presenter.text import Row, cells, fit, padded, spread, width_of
@@ -13,6 +14,7 @@ from dashboard.presenter.view import (
 )
 
 PAGE_CHOICES: Final = 6
+_NAME_CELLS_MIN: Final = 8
 MORE_KEY: Final = "space"
 
 
@@ -47,32 +49,34 @@ def menu_rows(menu: FaultMenu, size: Size) -> tuple[Row, ...]:
     """
     choices = sorted(menu.choices, key=lambda choice: bool(choice.refused))
     page_size = max(1, min(PAGE_CHOICES, size.height - 2))
-    pages = [choices[start : start + page_size] for start in range(0, len(choices), page_size)] or [
-        []
-    ]
-    page_number = menu.page % len(pages)
-    name_width = max([8, *(cells(choice.name) for choice in menu.choices)]) + 1
-    rows: list[Row] = []
-    for choice in pages[page_number]:
-        style = "dim" if choice.refused else "text"
-        words = f"not now: {choice.refused}" if choice.refused else choice.effect
-        note = ""
-        if not choice.refused:
-            note = "asks first" if choice.asks else choice.lasts
-        note_width = len(note) + 2 if note else 0
-        if cells(f" {choice.key} {words}") + name_width + note_width > size.width:
-            words = re.sub("; .*", " …", words)  # keep only the first clause
-        spans = [
-            (f" {choice.key} ", "dim" if choice.refused else "key2"),
-            (padded(choice.name, name_width), "dim" if choice.refused else "strong"),
-            (words, style),
-        ]
-        rows.append(spread(spans, [(f" {note} ", "dim")] if note else [], size.width))
-    if len(pages) > 1:
-        more = (f" {MORE_KEY} ", "key2"), (f"more (page {page_number + 1} of {len(pages)})", "text")
+    page_count = max(1, ceil(len(choices) / page_size))
+    page_number = menu.page % page_count
+    on_page = choices[page_number * page_size : (page_number + 1) * page_size]
+    name_width = max([_NAME_CELLS_MIN, *(cells(choice.name) for choice in menu.choices)]) + 1
+    rows = [_choice_row(choice, name_width, size.width) for choice in on_page]
+    if page_count > 1:
+        more = (f" {MORE_KEY} ", "key2"), (f"more (page {page_number + 1} of {page_count})", "text")
         blank_rows: list[Row] = [()] * (page_size - len(rows))
         rows += [*blank_rows, more]
-    return tuple(fit(row, size.width) for row in (*rows, ((f" {menu.outlook}", "warn"),)))
+    rows.append(((f" {menu.outlook}", "warn"),))
+    return tuple(fit(row, size.width) for row in rows)
+
+
+def _choice_row(choice: Choice, name_width: int, width: int) -> Row:
+    """Return a verb's key, name and effect, with a note at the right. A refused verb is dim, and says why."""
+    if choice.refused:
+        words = f"not now: {choice.refused}"
+        note = ""
+        styles = "dim", "dim", "dim"
+    else:
+        words = choice.effect
+        note = "asks first" if choice.asks else choice.lasts
+        styles = "key2", "strong", "text"
+    right = [(f" {note} ", "dim")] if note else []
+    if cells(f" {choice.key} {words}") + name_width + width_of(right) > width:
+        words = re.sub("; .*", " …", words)  # keep only the first clause
+    texts = f" {choice.key} ", padded(choice.name, name_width), words
+    return spread(list(zip(texts, styles, strict=True)), right, width)
 
 
 def key_at(row: Row, x: int) -> str:

@@ -32,13 +32,15 @@ def caption_rows(view: View, width: int) -> tuple[Row, ...]:
     notice_is_below = bool(slide and view.notice) and len(body) < SLIDE_LINES
     headline = view.notice if view.notice and not notice_is_below else title
     hint = [(f" {clip(slide.hint, width // 3)} ", "caption")] if slide else []
-    first, *others = wrapped([(f" {headline}", "caption")], width - width_of(hint), 1)
+    first, *others = wrapped([(f" {headline}", "caption")], width - width_of(hint), indent=1)
     rows = [spread(first, hint, width, "caption"), *_caption_styled(others, width)]
     if slide is None:
         return tuple(rows)
     notice_rows: list[Row] = []
     if notice_is_below:
-        notice_rows = _caption_styled(wrapped([(f" {view.notice}", "caption")], width, 1), width)
+        notice_rows = _caption_styled(
+            wrapped([(f" {view.notice}", "caption")], width, indent=1), width
+        )
     blank_rows = [fit([], width)] * (SLIDE_LINES - len(body) - len(notice_rows))
     return (*rows, *body, *blank_rows, *notice_rows)
 
@@ -56,7 +58,9 @@ def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
     for text, style in lines:
         continues = bool(joined) and joined[-1][0].endswith(" ") and joined[-1][1] == style
         joined.append((joined.pop()[0] + text if continues else text, style))
-    return [row for text, style in joined for row in wrapped([(f" {text}", style)], width, 1)]
+    return [
+        row for text, style in joined for row in wrapped([(f" {text}", style)], width, indent=1)
+    ]
 
 
 def timeline_row(picture: Picture, view: View, width: int) -> Row:
@@ -69,6 +73,7 @@ def timeline_row(picture: Picture, view: View, width: int) -> Row:
     signs: list[Span] = [("─", "dim")] * cells
 
     def place(moment: int) -> int:
+        """Return the timeline's cell for a time."""
         return min(cells - 1, (moment - start) * cells // (end - start + 1))
 
     events = sorted((*picture.events, *picture.later), key=lambda event: event.kind in FAULTS)

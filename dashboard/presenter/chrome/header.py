@@ -57,11 +57,10 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     if frame and frame.knobs and not frame.knobs.is_durable:
         left += [(" ", "head"), (" NOT DURABLE ", "bad")]
     if frame and frame.emulation:
-        is_late = frame.emulation.host_problem
-        left += [
-            (" ", "head"),
-            (" COMPUTER TOO SLOW ", "bad") if is_late else (" EMULATED ", "readonly"),
-        ]
+        badge = " EMULATED ", "readonly"
+        if frame.emulation.host_problem:
+            badge = " COMPUTER TOO SLOW ", "bad"
+        left += [(" ", "head"), badge]
     if frame is None or picture.problem:
         words = picture.problem or "waiting for the first status"
         return fit([*left, GAP, (words, "headwarn")], width, "head")
@@ -75,9 +74,9 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     right = [(f" running for {_uptime(frame)} ", "headdim")] if width >= _WIDE else []
     if frame.server:
         right.insert(0, (f" {title_of(frame)} ", "head"))
-    if width_of([*left, *right]) >= width:
-        right = right[:-1]
-    return spread(left, right if width_of([*left, *right]) < width else [], width, "head")
+    while right and width_of([*left, *right]) >= width:
+        right.pop()
+    return spread(left, right, width, "head")
 
 
 def mode_span(picture: Picture, view: View) -> Span:
@@ -133,10 +132,9 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     if not has_roles(frame):
         return [*left, GAP, (why_no_roles(frame), "headdim")]
     if not is_plain(frame):
-        return [
-            *left,
-            *(span for part_frame in frame.by_part() for span in _part_spans(part_frame)),
-        ]
+        for part_frame in frame.by_part():
+            left += _part_spans(part_frame)
+        return left
     left += [GAP, *quorum_spans(frame, view.group)]
     if change:
         left += [GAP, (f"voters {change}", "headwarn")]

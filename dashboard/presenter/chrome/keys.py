@@ -27,6 +27,7 @@ def searched(sections: Help, words: str) -> Help:
     """Keep the lines that contain every word. A sign is also found by its ASCII form."""
 
     def has(word: str, label: str, meaning: str) -> bool:
+        """Tell whether a line of the help contains a word, in any case."""
         return word.lower() in f"{label} {meaning}".lower() or word in in_ascii(label).split()
 
     return [
@@ -37,7 +38,9 @@ def searched(sections: Help, words: str) -> Help:
 
 def help_page(sections: Help, size: Size, scroll: int, search: str = "") -> tuple[Row, ...]:
     """Return the help. The keys stand beside the words if there is room, and else below. Nothing is cut."""
-    rows = _rows(tuple((title, tuple(lines)) for title, lines in sections if lines), size.width - 2)
+    rows = _rows(
+        tuple((title, tuple(lines)) for title, lines in sections if lines), size.inner_width
+    )
     rows = rows or [((" Nothing is found; / searches again, and esc shows all.", "dim"),)]
     hidden = max(0, len(rows) - size.height + 2)
     title = [("Help", "title"), (f" / {search}" if search else ": words, signs and keys", "text")]

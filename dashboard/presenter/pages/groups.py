@@ -21,7 +21,7 @@ _NODE_WIDTH: Final = 5
 def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the table in a box of exactly `size`. The selected group is always visible."""
     frame = picture.frame
-    inner = size.width - 2
+    inner = size.inner_width
     title: list[Span] = [("Raft groups", "title")]
     if frame is None:
         return box(title, [], *size)
@@ -31,7 +31,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     nodes = [node_frame.node for node_frame in listed(frame)]
     nodes = nodes if inner >= _COLUMNS_WIDTH + _NODE_WIDTH * len(nodes) else []
     below = _below(frame, inner)
-    room = max(1, size.height - 3 - len(below))
+    room = max(1, size.inner_height - 1 - len(below))
     first = first_shown(view.group, frame.groups, room)
     shown = range(first, min(frame.groups, first + room))
     columns = [*_COLUMNS, *(Column(frame.names(node)) for node in nodes)]
@@ -96,8 +96,8 @@ def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) 
         (f"{ROLES['leader'].sign} {frame.names(leader)}", "leader"),
         str(state.term),
         commit,
-        scaled(picture.history.commit_rate(group, picture.now_ms), 9),
-        scaled(state.last - state.commit, 9),
+        scaled(picture.history.commit_rate(group, picture.now_ms), width=9),
+        scaled(state.last - state.commit, width=9),
         voters,
         word,
         *signs,

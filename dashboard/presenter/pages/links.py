@@ -32,11 +32,15 @@ def link_of(frame: ClusterFrame, node: int, peer: int) -> LinkSnapshot | None:
 
 
 def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
-    """Return one cell: a round trip in ms, or a sign.
+    """Return a link's cell in the matrix: its round trip in ms, or one of these signs.
 
-    ■ the node itself · ╳ silent, ~ slow, ? never heard · "·" silent without a reason to send, because
-    followers do not talk to each other · ok heard, without a round trip (only leaders measure) · – the node
-    does not report · ‖ ✖ the other end is frozen or down · CUT, +50 (ms), loss …: a fault is set
+    ■        the node itself
+    CUT, …   a fault is set on the link
+    –        the node does not report
+    ‖ ✖      the peer is frozen or down
+    ? ╳ ~    the peer was never heard, is silent, or is slow
+    ·        no traffic is expected, because followers do not talk to each other
+    ok       the peer is heard, but only leaders measure round trips
     """
     if node == peer:
         return "■", "dim"
@@ -45,7 +49,8 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
     link = link_of(frame, node, peer)
     if link is None:
         return "–", "dim"
-    if (process := frame.node(peer).process).state in PROCESSES:
+    process = frame.node(peer).process
+    if process.state in PROCESSES:
         other = process_standing(process)
         return other.sign, other.style
     expects_traffic = _talks(frame, node) or _talks(frame, peer)
@@ -56,7 +61,7 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
     if link.rtt_ns < 0:
         return "ok", "text"
     ms = link.rtt_ns / 1e6
-    text = f"{ms:.1f}" if ms < 99.95 else scaled(ms, 3)
+    text = f"{ms:.1f}" if ms < 99.95 else scaled(ms, width=3)
     distance_ms = 2 * frame.hardware.one_way_ns(node, peer) / 1e6
     return (f"~{text}", "warn") if ms > SLOW_MS + distance_ms else (text, "text")
 
@@ -109,16 +114,16 @@ def _notes(frame: ClusterFrame) -> list[str]:
     malformed = sum(snapshot.traffic.malformed for snapshot in fresh)
     foreign = sum(snapshot.traffic.foreign for snapshot in fresh)
     if not has_roles(frame):
-        return ["– no fault", f"dropped {scaled(dropped, 7)}"]
+        return ["– no fault", f"dropped {scaled(dropped, width=7)}"]
     beyond = " beyond its distance" if frame.hardware.regions else ""
     return [
         f"╳ silent >{_silent_ms(frame) / 1000:.3g} s",
         *([f"~ slow >{SLOW_MS:.0f} ms{beyond}"] if frame.kind.reports_latency else []),
         "? never heard",
         "· none expected",
-        f"dropped {scaled(dropped, 7)}",
-        f"malformed {scaled(malformed, 5)}",
-        f"foreign {scaled(foreign, 7)}",
+        f"dropped {scaled(dropped, width=7)}",
+        f"malformed {scaled(malformed, width=5)}",
+        f"foreign {scaled(foreign, width=7)}",
     ]
 
 
@@ -132,38 +137,45 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if len(known) == 1:
         can_grow = view.mode != "replay" and "add" in frame.kind.verbs
         command = f"node add 2 -c {frame.name}" if can_grow else "demo"
-        rows = advice("A single node has no links. To see some:", size.width - 2, command)
+        rows = advice("A single node has no links. To see some:", size.inner_width, command)
         return box([("Links", "title")], rows, *size)
     if view.peer == view.selected or view.peer not in known:
         ends = view.selected, known[(known.index(view.selected) + 1) % len(known)]
     widths = size.width // 2, size.width - size.width // 2
     pairs = ends, (ends[1], ends[0])
-    sides = [labelled(_direction(frame, *pair, view.group), widths[0] - 3) for pair in pairs]
-    lower = max(DIRECTION_ROWS, *(len(side) + 2 for side in sides))
-    upper = size.height - lower
-    matrix = _matrix(frame, view, ends, Size(size.width, upper)) if upper > 3 else ()
+    details = [labelled(_direction(frame, *pair, view.group), widths[0] - 3) for pair in pairs]
+    details_height = max(
+        DIRECTION_ROWS, *(len(rows_of_direction) + 2 for rows_of_direction in details)
+    )
+    matrix_height = size.height - details_height
+    matrix = (
+        _matrix(frame, view, ends, Size(size.width, matrix_height)) if matrix_height > 3 else ()
+    )
     roles = standings(frame, view.group)
     boxes = []
-    for (here, there), side, width in zip(pairs, sides, widths, strict=True):
+    for (here, there), rows_of_direction, width in zip(pairs, details, widths, strict=True):
         title: list[Span] = [(f"How {frame.names(here)} hears {frame.names(there)}  ", "title")]
         title.append((f"{frame.names(here)} {roles[here].title}", roles[here].style))
-        boxes.append(box(title, side, width, max(2, size.height - len(matrix))))
+        boxes.append(box(title, rows_of_direction, width, max(2, size.height - len(matrix))))
     return (*matrix, *side_by_side(*boxes))
 
 
 def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) -> tuple[Row, ...]:
     """Draw all links, and mark both directions of the one between `ends`."""
     nodes = listed(frame)
-    inner = size.width - 2
-    cell = max(2, min(PAGE_CELL, (inner - 5) // len(nodes)))
-    label = frame.names if cell > 3 else frame.names.digit
-    head = "    " + "".join(str(label(node_frame.node)).rjust(cell) for node_frame in nodes)
+    inner = size.inner_width
+    cell_width = max(2, min(PAGE_CELL, (inner - 5) // len(nodes)))
+    label = frame.names if cell_width > 3 else frame.names.digit
+    head = "    " + "".join(str(label(node_frame.node)).rjust(cell_width) for node_frame in nodes)
     other_end = {ends[0]: ends[1], ends[1]: ends[0]}
     rows: list[Row] = [((head, "dim"),)]
     is_roomy = size.height >= 2 * len(nodes) + 7
-    for node_frame in nodes_shown(frame, view, size.height - 3):
-        rows += [()] if is_roomy else []
-        rows.append(tuple(_matrix_row(frame, node_frame, cell, other_end.get(node_frame.node))))
+    for node_frame in nodes_shown(frame, view, size.inner_height - 1):
+        if is_roomy:
+            rows.append(())
+        rows.append(
+            tuple(_matrix_row(frame, node_frame, cell_width, other_end.get(node_frame.node)))
+        )
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]
     legend = ["ok heard", *signs] if _reports_links(frame) else signs

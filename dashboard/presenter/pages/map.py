@@ -45,26 +45,26 @@ def map_page(
 ) -> tuple[Row, ...]:
     """Return two boxes of exactly `size`. Without a `listing`, this dashboard may not read keys."""
     frame = picture.frame
-    inner = size.width - 2
+    inner = size.inner_width
     if frame is None:
         return box([("Keys", "title")], [], *size)
     if frame.kind.lacks("keys"):
         words = "Your program keeps its own data. This page lists the keys of raftdeck's nodes:"
         return box([("Keys", "title")], advice(words, inner, "demo"), *size)
-    lower = min(len(frame.nodes) + 3, size.height * 2 // 5)
-    copies = _copies(frame, view, Size(size.width, lower)) if lower > 3 else ()
-    upper = Size(size.width, size.height - len(copies))
+    copies_height = min(len(frame.nodes) + 3, size.height * 2 // 5)
+    copies = _copies(frame, view, Size(size.width, copies_height)) if copies_height > 3 else ()
+    keys_size = Size(size.width, size.height - len(copies))
     title: list[Span] = [(f"Keys on {frame.names(view.selected)}", "title")]
     if view.prefix:
         title.append((f" / {view.prefix}", "warn"))
     if (why := _why_none(picture, frame, view, listing, inner)) or listing is None:
-        return (*box(title, why, *upper), *copies)
+        return (*box(title, why, *keys_size), *copies)
     if listing.has_more:
         title.append((f"  the first {len(listing.keys):,}", "dim"))
     if (age_ms := picture.now_ms - listing.unix_ms) > RECENT_MS:
         title.append((f"  read {duration(age_ms)} ago", "warn"))
     rows = _warning(frame, view, inner)
-    room = max(1, upper.height - 3 - len(rows))
+    room = max(1, keys_size.inner_height - 1 - len(rows))
     first = max(0, min(view.scroll, len(listing.keys) - room))
     if listing.keys:
         rows += _keys(listing.keys[first : first + room], inner)
@@ -73,7 +73,7 @@ def map_page(
     else:
         command = f"kv put colour blue -c {frame.name}"
         rows += advice("This copy has no keys. Write one in another terminal:", inner, command)
-    return Scrolled((*box(title, rows, *upper, "/ prefix"), *copies), len(listing.keys) - room)
+    return Scrolled((*box(title, rows, *keys_size, "/ prefix"), *copies), len(listing.keys) - room)
 
 
 def _why_none(
@@ -151,31 +151,27 @@ def _value(item: ListedKey) -> Span:
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the metrics that the nodes report. Only an engine on disk has a write amplification."""
-    shown = nodes_shown(frame, view, size.height - 3)
+    shown = nodes_shown(frame, view, size.inner_height - 1)
     roles = standings(frame, view.group)
-    engine = next(
-        (snapshot.engine for node_frame in frame.nodes if (snapshot := _reported_map(node_frame))),
-        UNKNOWN,
-    )
+    maps = filter(None, map(_reported_map, frame.nodes))
+    engine = next((snapshot.engine for snapshot in maps), UNKNOWN)
     titles = ["keys", "size", "revision", "watches", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
+    if engine == "memory":
+        extras = ["revisions kept"]
     columns = [Column("node", "left"), *map(Column, titles)]
-    columns += [
-        Column(heading, optional=True)
-        for heading in (extras[1:2] if engine == "memory" else extras)
-    ]
+    columns += [Column(heading, optional=True) for heading in extras]
     lines: list[list[Span | str]] = []
     for node_frame in shown:
-        texts = _figures(snapshot) if (snapshot := _reported_map(node_frame)) else {}
+        snapshot = _reported_map(node_frame)
+        texts = _figures(snapshot) if snapshot else {}
         figures = {
             title: (text, "text" if node_frame.fresh else "dim")
             for title, text in texts.items()
             if node_frame.fresh or title != "watches"
         }
-        name = (
-            f"{frame.names(node_frame.node):<3} {roles[node_frame.node].sign}",
-            roles[node_frame.node].style,
-        )
+        role = roles[node_frame.node]
+        name = f"{frame.names(node_frame.node):<3} {role.sign}", role.style
         lines.append(
             [name, *(figures.get(column.title, (UNKNOWN, "dim")) for column in columns[1:])]
         )
@@ -188,15 +184,15 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     if frame.groups > 1:
         title.append((", revision of group 0", "dim"))
     note = f"{len(shown)} of {len(frame.nodes)} · " if len(shown) < len(frame.nodes) else ""
-    return box(title, table(columns, lines, size.width - 2, chosen), *size, f"{note}↑↓ select")
+    return box(title, table(columns, lines, size.inner_width, chosen), *size, f"{note}↑↓ select")
 
 
 def _figures(snapshot: MapSnapshot) -> dict[str, str]:
     """Format the metrics of a node's map, by the titles of their columns."""
     return {
-        "keys": scaled(snapshot.keys, 10),
+        "keys": scaled(snapshot.keys, width=10),
         "size": byte_size(snapshot.item_bytes),
-        "revision": scaled(snapshot.revision, 10),
+        "revision": scaled(snapshot.revision, width=10),
         "watches": count(snapshot.watchers),
         "leases": count(snapshot.leases),
         "write amplification": amplification(snapshot) if snapshot.user_bytes else UNKNOWN,

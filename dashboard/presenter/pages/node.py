@@ -21,7 +21,7 @@ from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, count, decimal, duration, fit, rule, wrapped
 from dashboard.presenter.view import Picture, Scrolled, Size, View
 from node.dlog.status import DlogSnapshot
-from node.status.metrics import NodeSnapshot
+from node.status.metrics import GroupSnapshot, NodeSnapshot
 from wal.segment import number_of_position, offset_of_position
 
 Values = list[tuple[str, Span | str]]
@@ -80,8 +80,8 @@ def node_page(
         node_files = NodeFiles(node_frame.node)
     if frame.kind.child:
         node_files = replace(node_files, threads=())  # they are the host's
-    inner = size.width - 2
-    room = size.height - 2
+    inner = size.inner_width
+    room = size.inner_height
     crash = (
         node_frame.process.last_log[-4:] if node_frame.process.state is ProcessState.CRASHED else ()
     )
@@ -113,11 +113,13 @@ def _columns(context: cells.NodeContext, files: NodeFiles, inner: int) -> list[R
     else:
         raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
     threads = [(thread.name, f"{thread.cpu_ms / 1000:,.1f} s") for thread in files.threads]
+    if frame.has_watched_disks:
+        storage = "Disk", labelled(_disk_values(context), width - 1)
+    else:
+        storage = "Write-ahead log", labelled(_wal_values(context), width - 1)
     sections = [
         (raft, labelled(_raft_values(node_frame, frame, view.group), width - 1)),
-        ("Disk", labelled(_disk_values(context), width - 1))
-        if frame.has_watched_disks
-        else ("Write-ahead log", labelled(_wal_values(context), width - 1)),
+        storage,
         ("Process", labelled(_process_values(node_frame, frame), width - 1)),
         ("Followers", _followers(node_frame, view, frame.names, width)),
         ("Threads: CPU time", labelled(threads, width - 1)),
@@ -125,12 +127,11 @@ def _columns(context: cells.NodeContext, files: NodeFiles, inner: int) -> list[R
         ("Files", _files(files, width)),
     ]
     columns: list[list[Row]] = [[] for _ in range(column_count)]
-    for place, (title, rows) in enumerate(sections):
-        columns[place % column_count] += _section(title, rows, width)
+    for index, (title, rows) in enumerate(sections):
+        column = columns[index % column_count]
+        column += _section(title, rows, width)
         if title == "Process":
-            columns[place % column_count] += _section(
-                "Catch-up", _catch_up_rows(node_frame, width - 1), width
-            )
+            column += _section("Catch-up", _catch_up_rows(node_frame, width - 1), width)
     return [
         tuple(span for row in line for span in fit(row, width))
         for line in zip_longest(*columns, fillvalue=())
@@ -144,7 +145,7 @@ def _section(title: str, rows: Sequence[Row], width: int) -> list[Row]:
 
 def _output(title: str, lines: Sequence[str], width: int, style: str) -> list[Row]:
     """Return lines that a process has printed, wrapped, as a section."""
-    rows = [row for line in lines for row in wrapped([(f" {line}", style)], width - 1, 3)]
+    rows = [row for line in lines for row in wrapped([(f" {line}", style)], width - 1, indent=3)]
     return _section(title, rows, width)
 
 
@@ -171,7 +172,7 @@ def _process_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
     age_ms = node_frame.snapshot_age_ms or 0
     reported = "none yet" if snapshot is None else f"{duration(age_ms)} ago"
     values += [
-        ("CPU", f"{decimal(process.cpu_percent, 0)} % of a core"),
+        ("CPU", f"{decimal(process.cpu_percent, digits=0)} % of a core"),
         ("memory", UNKNOWN if process.rss_bytes is None else byte_size(process.rss_bytes)),
         ("last report", (reported, "text" if node_frame.fresh else "stale")),
     ]
@@ -203,20 +204,15 @@ def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Valu
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
         ("leader", names(state.leader) if state.leader else UNKNOWN),
         ("last index", count(state.last)),
-        *([("durable index", count(state.durable))] if frame.kind.reports_log else []),
-        ("commit index", count(state.commit)),
-        *([] if are_roles_inferred(frame) else [("applied index", count(state.applied))]),
-        ("campaigns", campaigns),
     ]
     if frame.kind.reports_log:
-        runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
-        known += [
-            ("log begins at", f"{state.start + 1:,}" + (" (snapshot)" if state.start else "")),
-            (
-                "terms in log",
-                ", ".join(f"{term} from {first_index:,}" for first_index, term in runs) or UNKNOWN,
-            ),
-        ]
+        known.append(("durable index", count(state.durable)))
+    known.append(("commit index", count(state.commit)))
+    if not are_roles_inferred(frame):
+        known.append(("applied index", count(state.applied)))
+    known.append(("campaigns", campaigns))
+    if frame.kind.reports_log:
+        known += _log_extent(state)
     if node_frame.snapshot is None or not node_frame.fresh:
         last = [(label, (text, "stale")) for label, text in known]
         return [("state", ("as last reported", "warn")), *last]
@@ -235,6 +231,16 @@ def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Valu
         among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
         known += [("leads", f"{leads} {among}"), ("quiescent", f"{quiescent} {among}")]
     return [*known]
+
+
+def _log_extent(state: GroupSnapshot) -> list[tuple[str, str]]:
+    """Return where a log begins, and from which index it has each of its last terms."""
+    begins = f"{state.start + 1:,}"
+    if state.start:
+        begins += " (snapshot)"
+    runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
+    terms = ", ".join(f"{term} from {first_index:,}" for first_index, term in runs)
+    return [("log begins at", begins), ("terms in log", terms or UNKNOWN)]
 
 
 def _timeouts(snapshot: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
@@ -261,33 +267,38 @@ def _catch_up_rows(node_frame: NodeFrame, width: int) -> list[Row]:
     phases = [
         (phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in catch_up.phases
     ]
-    return [*wrapped([(f" {outcome_text(catch_up)}", "text")], width, 1), *labelled(phases, width)]
+    return [
+        *wrapped([(f" {outcome_text(catch_up)}", "text")], width, indent=1),
+        *labelled(phases, width),
+    ]
 
 
 def _server_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
     """Return the labelled status of a real server, such as etcd, without the values that its kind never reports."""
     state = node_frame.last_group()
     server = node_frame.server
-    leader = node_frame.figure("leader")
-    figures = {
-        "term": ("term", count(node_frame.figure("term"))),
-        "leader": ("leader", frame.names(leader) if leader else UNKNOWN),
-        **{
-            name: (f"{name} index", count(node_frame.figure(name)))
-            for name in ("last", "commit", "applied")
-        },
-    }
-    known = [
-        ("ready", ("yes" if server.ready else "no") if server else UNKNOWN),
-        *([("version", server.version)] if server and server.version else []),
-        *([("role", state.role if state else UNKNOWN)] if reports_roles(frame) else []),
-        *(row for name, row in figures.items() if reports_figure(frame, name)),
-    ]
-    problems = filter(None, (server.problem, *server.bypasses) if server else ())
-    return [
-        *((label, (text, "text" if node_frame.fresh else "stale")) for label, text in known),
-        *(("problem", (text, "warn")) for text in problems),
-    ]
+    known = [("ready", UNKNOWN)]
+    if server:
+        known = [("ready", "yes" if server.ready else "no")]
+        if server.version:
+            known.append(("version", server.version))
+    if reports_roles(frame):
+        known.append(("role", state.role if state else UNKNOWN))
+    if reports_figure(frame, "term"):
+        known.append(("term", count(node_frame.figure("term"))))
+    if reports_figure(frame, "leader"):
+        leader = node_frame.figure("leader")
+        known.append(("leader", frame.names(leader) if leader else UNKNOWN))
+    for name in ("last", "commit", "applied"):
+        if reports_figure(frame, name):
+            known.append((f"{name} index", count(node_frame.figure(name))))
+    style = "text" if node_frame.fresh else "stale"
+    values: Values = [(label, (text, style)) for label, text in known]
+    if server:
+        values += [
+            ("problem", (text, "warn")) for text in (server.problem, *server.bypasses) if text
+        ]
+    return values
 
 
 def _disk_values(context: cells.NodeContext) -> Values:
@@ -348,7 +359,7 @@ def _wal_values(context: cells.NodeContext) -> Values:
         return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
     latency_style = "text" if context.syncs else "dim"
     (p50_ns, p99_ns) = node_frame.fsync_times_ns or (0, 0)
-    records = node_frame.snapshot.dlog or DlogSnapshot()
+    dlog = node_frame.snapshot.dlog or DlogSnapshot()
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
         ("WAL MB/s", cells.wal_rate(context)),
@@ -359,9 +370,9 @@ def _wal_values(context: cells.NodeContext) -> Values:
         ("not durable", byte_size(wal.queued_bytes)),
         *stored,
         ("recycled", count(wal.recycled)),
-        ("total written", byte_size(wal.bytes_written + records.written_bytes)),
-        ("total entries", count(wal.entries + records.written_records)),
-        ("total fsyncs", count(wal.fsyncs + records.fsyncs)),
+        ("total written", byte_size(wal.bytes_written + dlog.written_bytes)),
+        ("total entries", count(wal.entries + dlog.written_records)),
+        ("total fsyncs", count(wal.fsyncs + dlog.fsyncs)),
         (
             "torn tail",
             f"{wal.torn_tail_bytes:,} bytes cut at the start" if wal.torn_tail_bytes else "none",
@@ -414,4 +425,4 @@ def _files(files: NodeFiles, width: int) -> list[Row]:
         return []
     columns = Column("name", "left", width_max=width - 10), Column("size")
     rows = table(columns, [(name, byte_size(size)) for name, size in files.files], width)
-    return [*wrapped([(f" {files.directory}", "dim")], width - 1, 1), *rows[1:]]
+    return [*wrapped([(f" {files.directory}", "dim")], width - 1, indent=1), *rows[1:]]

@@ -39,9 +39,9 @@ def pane_at(name: str, view: View, x: int) -> int | None:
     """Return the pane that the first row names in column `x`. `name` is that of the selected node."""
     path, panes = _pane_bar(name, view)
     x -= width_of([path])
-    for place, pane in enumerate(panes):
+    for index, pane in enumerate(panes):
         if 0 <= x < width_of(pane):
-            return place
+            return index
         x -= width_of(pane)
     return None
 

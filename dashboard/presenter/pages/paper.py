@@ -19,24 +19,25 @@ AXIS_CELLS: Final = 6
 
 
 def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> tuple[Row, ...]:
-    """Draw the turns so far, for the entry size of `CASES[place]`."""
+    """Draw the results so far for the entry size of `CASES[place]`: two charts, a table, and the keys."""
     value_bytes = CASES[place].value_bytes
-    turns: dict[str, dict[int, list[float]]] = {name: {} for name in SYSTEMS.values()}
+    rates_by_system: dict[str, dict[int, list[float]]] = {name: {} for name in SYSTEMS.values()}
     nodes = 0
     for point in points:
         if point.value_bytes == value_bytes:
             nodes = point.nodes
-            turns[SYSTEMS[point.system]].setdefault(nodes, []).append(point.mb_per_s)
+            rates_by_system[SYSTEMS[point.system]].setdefault(nodes, []).append(point.mb_per_s)
     medians = {
         name: {node_count: statistics.median(rates) for node_count, rates in by_nodes_rates.items()}
-        for name, by_nodes_rates in turns.items()
+        for name, by_nodes_rates in rates_by_system.items()
     }
     by_nodes = Chart("MB/s BY NODES", medians | claimed(place))
     rounds = {
         name: dict(enumerate(by_nodes_rates.get(nodes, ()), 1))
-        for name, by_nodes_rates in turns.items()
+        for name, by_nodes_rates in rates_by_system.items()
     }
-    by_round = Chart("MB/s BY ROUND" + (f", {counted(nodes, 'node')}" if nodes else ""), rounds)
+    round_title = f"MB/s BY ROUND, {counted(nodes, 'node')}" if nodes else "MB/s BY ROUND"
+    by_round = Chart(round_title, rounds)
     table = _table(by_nodes)
     left = size.width * 3 // 5
     height = size.height - len(table) - 2
@@ -69,7 +70,7 @@ def _table(chart: Chart) -> list[Row]:
 
 def _drawn(chart: Chart, size: Size) -> tuple[Row, ...]:
     """Draw a chart in a frame; nothing if there is too little room."""
-    width, height = size.width - 2 - AXIS_CELLS, size.height - 3
+    width, height = size.inner_width - AXIS_CELLS, size.inner_height - 1
     if width < 2 * len(MARKS) or height < 2:
         return ()
     step = (width - len(MARKS)) / max(1, len(chart.places))

@@ -69,22 +69,22 @@ def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
     """Return the table, with a bar for the last column. Without numbers above 0 there are no bars."""
     has_bars = any(_is_number(row[-1]) for row in rows)
     lines = table_lines(columns, rows, 30 if has_bars else width)
-    sizes = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
-    sizes = [size if math.isfinite(size) else 0.0 for size in sizes]
+    values = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
+    values = [value if math.isfinite(value) else 0.0 for value in values]
     padded = _equally_wide(lines)
     room = max(10, width - cells(padded[0]) - 2)
-    most = max(sizes, default=0.0)
-    for line, size in enumerate(sizes, 1):
-        if size > 0:
-            whole, rest = divmod(round(8 * room * size / most), 8)
+    most = max(values, default=0.0)
+    for line, value in enumerate(values, 1):
+        if value > 0:
+            whole, rest = divmod(round(8 * room * value / most), 8)
             lines[line] = f"{padded[line]}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
     return lines
 
 
 def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     """Return a box of exactly `size`: the query, and its newest result."""
-    inner = max(3, size.width - 2)
-    rows = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, 1)]
+    inner = max(3, size.inner_width)
+    rows = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, indent=1)]
     words = ""
     hidden = 0
     rows.append((("─" * inner, "frame"),))

@@ -18,7 +18,7 @@ from cluster.operate.wal_entries import Decoded, Fate
 from cluster.operate.wal_table import TITLES, shown, table_line, table_lines
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
-from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted
+from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted, width_of
 from dashboard.presenter.view import Picture, Size, Sought, View
 from node.status.metrics import WalSnapshot
 from wal.segment import number_of_position, offset_of_position
@@ -34,6 +34,7 @@ FIELDS: Final = (
 """Bytes of a frame's head (`wal.frame`). The body follows."""
 _ENVELOPE_BYTES: Final = 32
 """The first fields, up to the frame's CRC. They get a colour of their own."""
+_PRINTABLE_ASCII: Final = range(32, 127)
 _HEAD_BYTES: Final = 96
 _FACTORS: Final = (
     (" ", "writes/request"), (" × ", "requests/Raft batch"), (" × ", "batches/fsync"), (" = ", "entries/fsync"),
@@ -99,8 +100,8 @@ def microscope_page(
         return box(
             title,
             [
-                *_batching_rows(picture, view, size.width - 2),
-                *advice(words, size.width - 2, "demo"),
+                *_batching_rows(picture, view, size.inner_width),
+                *advice(words, size.inner_width, "demo"),
             ],
             *size,
         )
@@ -108,7 +109,7 @@ def microscope_page(
         node_frame.process.host for node_frame in picture.frame.nodes
     ):
         words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
-        return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
+        return box(title, [fit([(f" {words}", "warn")], size.inner_width)], *size)
     frame = picture.frame
     if frame and any(
         lacks_wal(node_frame, frame.kind)
@@ -116,17 +117,17 @@ def microscope_page(
         if node_frame.node == view.selected
     ):
         words = f"{picture.names(view.selected)} has not used the service wal"
-        return box(title, [fit([(f" {words}", "dim")], size.width - 2)], *size)
+        return box(title, [fit([(f" {words}", "dim")], size.inner_width)], *size)
     if sight is None or sight.node != view.selected:
-        return box(title, [fit([(" reading", "dim")], size.width - 2)], *size)
+        return box(title, [fit([(" reading", "dim")], size.inner_width)], *size)
     if sight.problem:
-        return box(title, [fit([(f" {sight.problem}", "warn")], size.width - 2)], *size)
+        return box(title, [fit([(f" {sight.problem}", "warn")], size.inner_width)], *size)
     title.append((f"  {sight.segment}  {sight.frames_total:,} frames", "text"))
-    inner = size.width - 2
+    inner = size.inner_width
     chosen = sight.chosen(view.scroll)
     rows = [*_batching_rows(picture, view, inner), *_summary(sight, inner)]
     rows += _frame_list(sight, chosen, Size(inner, max(4, (size.height - 7) * 2 // 3)))
-    rows += _bytes(sight, chosen, Size(inner, size.height - 2 - len(rows)))
+    rows += _bytes(sight, chosen, Size(inner, size.inner_height - len(rows)))
     return box(title, rows, size.width, size.height, _place(sight, picture, view, chosen))
 
 
@@ -236,10 +237,10 @@ def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
     durable = sight.reported.durable_position if sight.reported else 0
     rows: list[Row] = []
     cursor = 0
-    for place in range(max(0, chosen - room), min(len(sight.frames), chosen + room)):
-        cursor = len(rows) if place == chosen else cursor
+    for index in range(max(0, chosen - room), min(len(sight.frames), chosen + room)):
+        cursor = len(rows) if index == chosen else cursor
         rows += _frame_rows(
-            sight.frames[place].decoded, durable, size.width, chosen=place == chosen
+            sight.frames[index].decoded, durable, size.width, chosen=index == chosen
         )
     first = max(0, min(cursor - (room - 1) // 3, len(rows) - room))
     rows = rows[first : first + room]
@@ -271,12 +272,13 @@ def _hex(position: int, content: bytes, size: Size) -> list[Row]:
     for offset in range(0, min(len(content), per_row * max(0, size.height)), per_row):
         piece = content[offset : offset + per_row]
         spans: list[Span] = [(f" {offset_of_position(position) + offset:>10,}  ", "dim")]
-        for place, byte in enumerate(piece):
-            spans.append((f"{byte:02x} ", _part_style(offset + place)))
+        for index, byte in enumerate(piece):
+            spans.append((f"{byte:02x} ", _part_style(offset + index)))
         spans.append(("   " * (per_row - len(piece)) + " ", "text"))
-        signs = "".join(chr(byte) if 32 <= byte < 127 else "·" for byte in piece)
+        signs = "".join(chr(byte) if byte in _PRINTABLE_ASCII else "·" for byte in piece)
         spans.append((signs.ljust(per_row) + "  ", "text"))
-        spans.append((clip(_names(offset, per_row), size.width - 14 - per_row * 4 - 4), "dim"))
+        room = size.width - width_of(spans) - 2
+        spans.append((clip(_names(offset, per_row), room), "dim"))
         rows.append(fit(spans, size.width))
     return rows
 

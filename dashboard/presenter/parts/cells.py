@@ -67,6 +67,16 @@ class NodeContext(NamedTuple):
     note: str = ""
 
     @property
+    def node(self) -> int:
+        """The node's number."""
+        return self.node_frame.node
+
+    @property
+    def name(self) -> str:
+        """The node's name, such as n1."""
+        return self.frame.names(self.node)
+
+    @property
     def reading(self) -> Reading:
         """The input from which a `Column` computes this node's value."""
         return Reading(self.frame, self.node_frame, self.view.group)
@@ -175,17 +185,17 @@ def _age_style(context: NodeContext) -> str:
 
 def name(context: NodeContext) -> Span:
     """The node's name, such as n1."""
-    return context.frame.names(context.node_frame.node), "text"
+    return context.name, "text"
 
 
 def part_name(context: NodeContext) -> Span:
     """The name of the system's part to which the node belongs, if the recipe has several parts."""
-    return part_of(context.frame, context.node_frame.node), "text"
+    return part_of(context.frame, context.node), "text"
 
 
 def region(context: NodeContext) -> Span:
     """The node's emulated region, shortened."""
-    return short_region(context.frame.hardware.region(context.node_frame.node)), "text"
+    return short_region(context.frame.hardware.region(context.node)), "text"
 
 
 def short_region(name: str) -> str:
@@ -246,12 +256,12 @@ def term(context: NodeContext) -> Span:
 
 def last(context: NodeContext) -> Span:
     """The index of the last entry."""
-    return scaled(columns.LAST.of(context.reading), 9), _age_style(context)
+    return scaled(columns.LAST.of(context.reading), width=9), _age_style(context)
 
 
 def commit(context: NodeContext) -> Span:
     """The commit index that the node knows."""
-    return scaled(columns.COMMIT.of(context.reading), 9), _age_style(context)
+    return scaled(columns.COMMIT.of(context.reading), width=9), _age_style(context)
 
 
 def behind(context: NodeContext) -> Span:
@@ -263,14 +273,12 @@ def behind(context: NodeContext) -> Span:
     entries = columns.BEHIND.of(context.reading)
     if entries is None or (context.late_ms and not context.lags):
         return UNKNOWN, "dim"
-    return scaled(entries, 7), "warn" if entries and context.lags else _age_style(context)
+    return scaled(entries, width=7), "warn" if entries and context.lags else _age_style(context)
 
 
 def behind_time(context: NodeContext) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
-    if context.lag_text and (
-        work_lag := context.frame.lag(context.node_frame.node, context.view.group)
-    ):
+    if context.lag_text and (work_lag := context.frame.lag(context.node, context.view.group)):
         # It may know the commit index, and yet need long to store or apply it.
         return f"{work_lag.ms // 1000}s", "warn"
     if (
@@ -305,7 +313,7 @@ def traffic(context: NodeContext) -> Span:
 def replies(context: NodeContext) -> Span:
     """Replies to clients per second, without errors."""
     rate = context.rates.acks_per_s if context.rates and not context.node_frame.server else None
-    return scaled(rate, 9), "text"
+    return scaled(rate, width=9), "text"
 
 
 def wal_rate(context: NodeContext) -> Span:
@@ -317,7 +325,7 @@ def wal_rate(context: NodeContext) -> Span:
 
 def fsyncs(context: NodeContext) -> Span:
     """Fsyncs per second."""
-    return scaled(columns.FSYNCS.of(context.reading), 5), "text"
+    return scaled(columns.FSYNCS.of(context.reading), width=5), "text"
 
 
 def per_fsync(context: NodeContext) -> Span:
@@ -329,9 +337,11 @@ def per_fsync(context: NodeContext) -> Span:
         and context.rates
         and (last := context.picture.history.at(context.picture.now_ms))
     ):
-        value = last.entries_per_fsync(context.node_frame.node)
+        value = last.entries_per_fsync(context.node)
         style = "dim"
-    return (decimal(value, 1) if value is None or value < 99.95 else scaled(value, 6)), style
+    return (
+        decimal(value, digits=1) if value is None or value < 99.95 else scaled(value, width=6)
+    ), style
 
 
 def latencies(context: NodeContext) -> Span:
@@ -339,9 +349,7 @@ def latencies(context: NodeContext) -> Span:
     if not context.node_frame.fresh or (times_ns := context.node_frame.fsync_times_ns) is None:
         return UNKNOWN, "dim"
     p50, p99 = (ns / 1e6 for ns in times_ns)
-    is_slow_by_design = context.frame.emulation and context.frame.hardware.disk(
-        context.node_frame.node
-    )
+    is_slow_by_design = context.frame.emulation and context.frame.hardware.disk(context.node)
     style = "warn" if p99 > P99_WARN_MS and not is_slow_by_design else "text"
     style = style if context.syncs else "dim"
     return f"{short_number(p50)}/{short_number(p99)}", style
@@ -424,7 +432,7 @@ def _traffic_cell(column: Column, context: NodeContext) -> Span:
     """The value of a column about clients, packets or devices. Errors and dropped packets get a warning's style."""
     if (value := column.of(context.reading)) is None:
         return UNKNOWN, "dim"
-    text = short_number(value) if column is columns.LATENCY else scaled(value, 6)
+    text = short_number(value) if column is columns.LATENCY else scaled(value, width=6)
     return text, "warn" if value and column in (columns.ERRORS, columns.DROPPED) else "text"
 
 

@@ -65,8 +65,8 @@ def filtered(events: Sequence[Event], words: str) -> list[Event]:
 
 def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the newest events up to the cursor, or those around the selected one, in exactly `size`."""
-    inner = size.width - 2
-    room = max(0, size.height - 2)
+    inner = size.inner_width
+    room = max(0, size.inner_height)
     events = filtered(picture.events, view.filter)
     title: list[Span] = [("Events", "title")]
     if view.filter:
@@ -97,7 +97,7 @@ def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         is_decided = event.kind == "refused" and (event.group or 0) in decided
         if not is_decided and not _is_of_finished_catch_up(event, picture):
             news.append(event)
-    inner = Size(size.width - 3, size.height - 2)
+    inner = Size(size.width - 3, size.inner_height)
     rows, _ = _fitted(news, view.group, lambda event: _sentence(event, picture, inner.width), inner)
     return box([("Events", "title")], rows, size.width, size.height, "v: details")
 
@@ -190,10 +190,10 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
     if event.cause == "user" and not event.step:
         row.append((f" by {cause_of(event, picture.steps, picture.actor)}", "text"))
     effects = [text for text in event.effect.split(" · ") if text and not _EXIT.fullmatch(text)]
-    for place, effect in enumerate(effects):
-        if place and width_of(row) + cells(effect) + 2 > width:
+    for index, effect in enumerate(effects):
+        if index and width_of(row) + cells(effect) + 2 > width:
             break
-        row.append((f"{',' if place else ':'} {effect}", "dim"))
+        row.append((f"{',' if index else ':'} {effect}", "dim"))
     return wrapped(row, width, INDENT + 2)
 
 

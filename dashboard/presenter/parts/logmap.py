@@ -59,8 +59,8 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         where = f" in the part {frame.serving().parts[0].name}" if frame.parts[1:] else ""
         words = f" – {frame.kind.words.no_log}{where}"
         return box(title, [((words, "dim"),)], size.width, size.height)
-    inner = size.width - 2
-    room = size.height - 2
+    inner = size.inner_width
+    room = size.inner_height
     first_indexes = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
     if inner - NAME_CELLS - max(map(len, first_indexes.values()), default=0) <= CELLS_MIN + 1:
         first_indexes = {}
@@ -91,10 +91,10 @@ def _legend(frame: ClusterFrame, nodes: Sequence[NodeFrame], scale: _Scale, room
         signs = [f"{shown} · ┃ = commit", shown]
     if scale.step == 1:
         return f"  {signs[0]}"
-    step = scaled(scale.step, 6)
+    step = scaled(scale.step, width=6)
     texts = [f"  {step}{unit} per cell · {legend}" for legend in signs for unit in (" entries", "")]
     return next(
-        (text for text in texts if len(text) <= room), f"  {scaled(scale.step, 4)} per cell"
+        (text for text in texts if len(text) <= room), f"  {scaled(scale.step, width=4)} per cell"
     )
 
 
@@ -107,7 +107,7 @@ def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
     }
     if not (frame.kind.reports_log and any(starts.values())):
         return {}
-    return {node: f" first index {scaled(start + 1, 7)} " for node, start in starts.items()}
+    return {node: f" first index {scaled(start + 1, width=7)} " for node, start in starts.items()}
 
 
 def term_at(state: GroupSnapshot, index: int) -> int | None:
@@ -211,10 +211,10 @@ def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> li
     return found[: scale.cells + 1]
 
 
-def _mark(cells: list[Span], place: int, sign: str) -> None:
+def _mark(cells: list[Span], index: int, sign: str) -> None:
     """Put a sign into a cell, unless that is outside the map or has the commit mark."""
-    if 0 <= place < len(cells) and cells[place][0] != "┃":
-        cells[place] = (sign, "mark")
+    if 0 <= index < len(cells) and cells[index][0] != "┃":
+        cells[index] = (sign, "mark")
 
 
 def term_style(term: int) -> str:

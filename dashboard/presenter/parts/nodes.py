@@ -76,11 +76,10 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     frame = picture.frame
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
-    inner = size.width - 2 if boxed else size.width
+    inner = size.inner_width if boxed else size.width
     contexts = node_contexts(picture, frame, view)
-    columns, spark = _chosen(
-        inner, frame, max(len(cells.notes(node)[0]) for node in contexts.values())
-    )
+    note_cells = max(len(cells.notes(context)[0]) for context in contexts.values())
+    columns, spark = _fitting_columns(inner, frame, note_cells)
     rows = _titles(columns, spark, inner)
     past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
     ceiling = _ceiling(past)
@@ -94,13 +93,12 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     if len(shown) < len(frame.nodes):
         title += [(f"  {frame.names(shown[0].node)}-{frame.names(shown[-1].node)} shown", "dim")]
     title += fault_spans(frame.faults, size.width - width_of(title) - TITLE_FRAME_CELLS)
-    summary = f"  {map_summary(frame) or ''}".rstrip()
-    if summary and (
-        not frame.faults or width_of(title) + len(summary) + TITLE_FRAME_CELLS <= size.width
-    ):
+    summary = f"  {map_summary(frame)}".rstrip()
+    summary_fits = width_of(title) + len(summary) + TITLE_FRAME_CELLS <= size.width
+    if summary and (summary_fits or not frame.faults):
         title += [(summary, "dim")]
     if boxed:
-        note = f"applied: 0 to {scaled(ceiling, 6)}/s" if has_roles(frame) else ""
+        note = f"applied: 0 to {scaled(ceiling, width=6)}/s" if has_roles(frame) else ""
         return box(title, rows, size.width, size.height, note)
     blank = fit([], size.width)
     return (rule(title, size.width), *rows, *[blank] * size.height)[: size.height]
@@ -168,15 +166,15 @@ def _brief(context: NodeContext, cell: int) -> str:
     share = context.node_frame.timer_share(context.view.group) if is_slow(context.frame) else None
     bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
     if cell >= WORD_CELLS:
-        return f"{sign} {context.frame.names(context.node_frame.node)}{bar} {word}"
-    words = f"{sign} {context.frame.names(context.node_frame.node)}{bar}"
+        return f"{sign} {context.name}{bar} {word}"
+    words = f"{sign} {context.name}{bar}"
     if len(words) < cell or not bar:
         return words
-    return f"{sign}{context.frame.names.digit(context.node_frame.node)}{bar}"
+    return f"{sign}{context.frame.names.digit(context.node)}{bar}"
 
 
-def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Column], int]:
-    """Return the columns that fit, and the number of cells for the small chart."""
+def _fitting_columns(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Column], int]:
+    """Return the columns that fit into `inner` cells, and the width that is left for the small chart."""
     columns = list(_COLUMNS)
     if not frame.kind.exposes_timers:
         columns = _guest_columns(frame)
@@ -199,7 +197,8 @@ def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Col
             break
         columns = [column for column in columns if column.rank < rank]
     used = 2 + sum(column.width + 1 for column in columns)
-    return columns, max(0, min(SPARK_CELLS_MAX, inner - used)) if has_roles(frame) else 0
+    spark = max(0, min(SPARK_CELLS_MAX, inner - used)) if has_roles(frame) else 0
+    return columns, spark
 
 
 def _guest_columns(frame: ClusterFrame) -> list[_Column]:
@@ -243,7 +242,7 @@ def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
 
 def _row(context: NodeContext, columns: list[_Column], spark: str, inner: int) -> Row:
     """Return a node's row: the cursor, its value in each column, and its small chart."""
-    chosen = context.node_frame.node == context.view.selected
+    chosen = context.node == context.view.selected
     spans: list[Span] = [("▸ " if chosen else "  ", "cursor")]
     for column in columns:
         text, style = column.cell(context)
@@ -305,7 +304,9 @@ def map_summary(frame: ClusterFrame) -> str:
     leader = frame.leader()
     shown = (leader and _map_of(frame.node(leader))) or maps[0]
     watchers = sum(snapshot.watchers for snapshot in maps)
-    text = f"[d] keys {scaled(shown.keys, 7)} · watches {watchers:,} · leases {shown.leases:,}"
+    text = (
+        f"[d] keys {scaled(shown.keys, width=7)} · watches {watchers:,} · leases {shown.leases:,}"
+    )
     return (
         f"{text} · {shown.engine} writes {cells.amplification(shown)} so far"
         if shown.user_bytes

@@ -76,14 +76,14 @@ def labelled(values: Sequence[tuple[str, Span | str]], width: int) -> list[Row]:
 
 def paragraph(text: str, width: int, style: str = "dim") -> list[Row]:
     """Return a text with a margin on both sides."""
-    return wrapped([(f" {text}", style)], min(_TEXT_WIDTH_MAX, width - 1), 1)
+    return wrapped([(f" {text}", style)], min(_TEXT_WIDTH_MAX, width - 1), indent=1)
 
 
 def advice(text: str, width: int, *commands: str) -> list[Row]:
     """Say why there is nothing to show, and which commands of raftdeck change that."""
     rows = [(), *paragraph(text, width, "text"), ()]
     for command in commands:
-        rows += wrapped([(f"   raftdeck {command}", "key2")], width - 1, 5)
+        rows += wrapped([(f"   raftdeck {command}", "key2")], width - 1, indent=5)
     return rows
 
 

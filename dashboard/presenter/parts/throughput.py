@@ -76,6 +76,7 @@ def measure_of(frame: ClusterFrame | None) -> Measure:
         return Measure("WAL of each node", Sample.wal_bytes_per_s)
 
     def answered(sample: Sample, node: int) -> float | None:
+        """Return the operations per second that a node answered in a sample; None if unknown."""
         figures = sample.clients.by_node.get(frame.names(node)) if sample.clients else None
         return None if figures is None else figures.answered_per_s
 

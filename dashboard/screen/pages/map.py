@@ -28,6 +28,7 @@ class _Reader:
         return PageInputs(listing=self._keys.listing(deck.view.selected, deck.view.prefix))
 
     def close(self) -> None:
+        """Stop reading."""
         self._keys.close()
 
 

@@ -183,20 +183,20 @@ class Messages:
         """Return the selected line, if it is still shown."""
         lines = self.traffic.lines
         chosen = self._deck.view.messages.chosen
-        place = None if chosen is None else place_of(lines, chosen)
-        return None if place is None else lines[place]
+        index = None if chosen is None else place_of(lines, chosen)
+        return None if index is None else lines[index]
 
     def move(self, step: int) -> None:
         """Select another line. Below the last one, the page follows the newest messages again."""
         lines = self.traffic.lines
         chosen = self._deck.view.messages.chosen
-        place = None if chosen is None else place_of(lines, chosen)
-        if place is None:
-            place = len(lines) - 1 if step > 0 else len(lines) + step
+        index = None if chosen is None else place_of(lines, chosen)
+        if index is None:
+            index = len(lines) - 1 if step > 0 else len(lines) + step
         else:
-            place += step
-        place = max(0, place)
-        self._choose(lines[place].records[-1].sequence if 0 <= place < len(lines) else None)
+            index += step
+        index = max(0, index)
+        self._choose(lines[index].records[-1].sequence if 0 <= index < len(lines) else None)
 
     def back(self) -> None:
         """Clear the selection, then the write, then the filter, and then leave the page."""

@@ -24,6 +24,7 @@ def _reader(data_dir: Path) -> FileReader:
     """Return the reader of the selected node's files, threads and output."""
 
     def job(deck: Deck) -> Callable[[], PageInputs]:
+        """Return the read for the node that is selected now. Only a process on this machine has readable threads."""
         node = deck.view.selected
         node_frame = deck.frame.node(node) if deck.frame else None
         pid = node_frame.process.pid if node_frame and not node_frame.process.host else None
@@ -32,9 +33,9 @@ def _reader(data_dir: Path) -> FileReader:
     return FileReader(job)
 
 
-def _show(deck: Deck, place: int) -> None:
+def _show(deck: Deck, index: int) -> None:
     """Show the pane with this index, from its top."""
-    deck.view = replace(deck.view, tab=place % len(TABS), scroll=0)
+    deck.view = replace(deck.view, tab=index % len(TABS), scroll=0)
 
 
 def _next_pane(deck: Deck) -> None:
@@ -73,8 +74,8 @@ def _wheel(deck: Deck, step: int) -> None:
 
 def _click(deck: Deck, x: int, y: int, _: Size) -> None:
     """Show the pane whose name in the first row was clicked."""
-    if y == 0 and (place := pane_at(deck.names(deck.view.selected), deck.view, x)) is not None:
-        _show(deck, place)
+    if y == 0 and (index := pane_at(deck.names(deck.view.selected), deck.view, x)) is not None:
+        _show(deck, index)
 
 
 NEXT_PANE: Final = Key("tab", "tab", "the next pane of the node's page", _next_pane, "pane")

@@ -27,6 +27,7 @@ class _Reader:
         return PageInputs(answer=self._queries.answer(view.query)) if view.mode == "live" else None
 
     def close(self) -> None:
+        """Stop the query."""
         self._queries.close()
 
 

@@ -25,6 +25,7 @@ def _reader(data_dir: Path) -> FileReader:
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], PageInputs]:
+        """Return the read for the present selection. A list that is scrolled back stays as it is."""
         _go_to_write(deck)
         view = deck.view
         status = deck.frame

@@ -10,29 +10,36 @@ from dashboard.presenter.view import Picture, Size
 
 
 def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tuple[Row, ...]:
-    """Return the chart in exactly `size`. A single row has only the present metrics."""
+    """Chart the answered operations per second, with a row of errors below, in exactly `size`.
+
+    With a height of one row, only the title with the present values is shown.
+    """
     title = _title(clients, is_current=not picture.problem)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
     cells = size.width - NAME_CELLS - 3
-    bars = size.height - 3
+    bar_height = size.inner_height - 1
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     history = [sample.clients and sample.clients.all for sample in samples]
     answered = [figures.answered_per_s if figures else None for figures in history]
     errors = [figures.errors_per_s if figures else 0 for figures in history]
     top = close_ceiling(max(filter(None, answered), default=0))
-    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    scale = {1: "0", bar_height: scaled(top, NAME_CELLS - 1)}
     rows: list[Row] = []
-    for line in range(bars, 0, -1):
-        signs = [(column(rate, top, bars, line), "bar" if rate else "dim") for rate in answered]
+    for line in range(bar_height, 0, -1):
+        signs = [
+            (column(rate, top, bar_height, line), "bar" if rate else "dim") for rate in answered
+        ]
         if line == 1:
             note_gaps(signs, samples, picture)
         rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
-    most = max(errors)
-    marks = "".join(column(value, most, 1, 1) if value else " " for value in errors)
-    rows.append((("err ".rjust(NAME_CELLS), "dim"), (marks, "cut")))
-    *upper, edge = box(title, rows, *size, f"err: 0 to {scaled(most, 5)}/s" if most else "")
+    errors_max = max(errors)
+    error_bars = "".join(column(value, errors_max, 1, 1) if value else " " for value in errors)
+    rows.append((("err ".rjust(NAME_CELLS), "dim"), (error_bars, "cut")))
+    *upper, edge = box(
+        title, rows, *size, f"err: 0 to {scaled(errors_max, width=5)}/s" if errors_max else ""
+    )
     return (*upper, time_axis(edge, step_ms))
 
 
@@ -41,7 +48,7 @@ def _title(clients: ClientFigures, *, is_current: bool) -> list[Span]:
     now = clients.all
     title = [("Operations/s ", "title")]
     if is_current:
-        title.append((scaled(now.answered_per_s, 7), "strong"))
+        title.append((scaled(now.answered_per_s, width=7), "strong"))
     if is_current and now.p50_ms is not None:
         title += [("  median ", "dim"), (f"{short_number(now.p50_ms)} ms", "strong")]
     return [*title, (f"  workload {clients.workload}", "dim")]

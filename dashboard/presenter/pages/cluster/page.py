@@ -46,7 +46,11 @@ IDLE_MS: Final = 2_000
 
 
 def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the page in exactly `size`."""
+    """Return the first page in exactly `size`.
+
+    The tiles, the table and the faults get their rows first. The rest goes to the chart and the
+    events.
+    """
     frame = picture.frame
     if frame is None or is_tiny(frame, size):
         return brief_rows(picture, view, size)

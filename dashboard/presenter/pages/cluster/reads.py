@@ -13,16 +13,20 @@ from dashboard.presenter.text import Span, scaled, width_of
 def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span]:
     """Return the metrics of writes and reads, with as much detail as fits."""
     load = reading_load(frame)
-    stale = [(f"  {scaled(load.stale, 6)} stale", "warn" if load.stale else "dim")] if load else []
+    stale = (
+        [(f"  {scaled(load.stale, width=6)} stale", "warn" if load.stale else "dim")]
+        if load
+        else []
+    )
     title: list[Span] = []
     for detail in (2, 1, 0):
         title = [
             ("Writes/s ", "title"),
-            (scaled(now.writes_per_s, 7), "strong"),
+            (scaled(now.writes_per_s, width=7), "strong"),
             *_latency(now.p50_ms, now.measured_at, detail),
             ("  ▆ ", "calm"),
             ("Reads/s ", "title"),
-            (scaled(now.reads_per_s, 7), "strong"),
+            (scaled(now.reads_per_s, width=7), "strong"),
             *_latency(now.read_p50_ms, "client" if load else "node", detail),
             *stale,
         ]

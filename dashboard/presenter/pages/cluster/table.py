@@ -84,7 +84,7 @@ def width_min(frame: ClusterFrame) -> int:
     return LEFT_CELLS + RATES_CELLS + _timer_cells(frame)
 
 
-def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
+def _available_columns(frame: ClusterFrame, group: int) -> dict[Column, int]:
     """Return the columns for which this cluster has data, each with its width."""
     is_plain = not has_traffic(frame)
     shown = dict(_OF_CLIENTS) if frame.clients else {}
@@ -109,7 +109,7 @@ def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
 
 def _plan(frame: ClusterFrame, group: int, width: int) -> _Plan:
     """Choose the columns that fit into `width`. Each node's chart of the past gets the remaining cells."""
-    shown = _figures(frame, group)
+    shown = _available_columns(frame, group)
     timer = _timer_cells(frame)
     room = width - 1 - NAME_CELLS - ROLE_CELLS - _part_cells(frame) - timer
     for column in _SPARE:
@@ -128,10 +128,10 @@ def has_wide_past(frame: ClusterFrame, group: int, width: int) -> bool:
 
 def _part_cells(frame: ClusterFrame) -> int:
     """Return the width of the columns with each node's part and region; 0 if there are none."""
-    return len(_place(frame, "", "")) if frame.parts or frame.emulation else 0
+    return len(_part_and_region(frame, "", "")) if frame.parts or frame.emulation else 0
 
 
-def _place(frame: ClusterFrame, part_name: str, region: str) -> str:
+def _part_and_region(frame: ClusterFrame, part_name: str, region: str) -> str:
     """Pad or cut a node's part and region to their columns. A column that the cluster lacks has no width."""
     part_width = max((max(len(part.name), 4) + 1 for part in frame.parts if part.name), default=0)
     names = map(cells.short_region, frame.hardware.regions)
@@ -155,29 +155,37 @@ def table_rows(nodes: Sequence[NodeContext], width: int, *, height: int = 1) -> 
     chart_width = plan.past
     step_ms = min(STEP_MS, WINDOW_MS // max(1, chart_width))
     lanes = ThroughputLanes(picture, view.group, chart_width, step_ms)
-    place_titles = (
-        _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""
-    )
-    titles = f" {columns.NODE.title} {place_titles}{columns.ROLE.title:<{ROLE_CELLS}}"
-    for column, column_width in plan.shown.items():
-        is_short = len(column.title) >= column_width and column in SHORT_TITLES
-        titles += (SHORT_TITLES[column] if is_short else column.title).rjust(column_width)
-    titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" if plan.timer else ""
-    span = f"last {round(chart_width * step_ms / 1000)} s"
-    texts = f"{lanes.measure.title}, {lanes.scale}, {span}", f"{lanes.scale}, {span}", span, ""
-    rows: list[Row] = [
-        ((f"{titles}  {next(text for text in texts if len(text) <= chart_width)}".rstrip(), "dim"),)
-    ]
+    titles = _column_titles(frame, plan)
+    period = f"last {round(chart_width * step_ms / 1000)} s"
+    captions = f"{lanes.measure.title}, {lanes.scale}, {period}", f"{lanes.scale}, {period}", period
+    caption = next((text for text in captions if len(text) <= chart_width), "")
+    rows: list[Row] = [((f"{titles}  {caption}".rstrip(), "dim"),)]
+    indent = " " * (len(titles) + 2), "text"
     for context in nodes:
-        node = context.node_frame.node
-        lane = lanes.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [lanes.bars(node)]
-        upper = [[] if context.node_frame.returning else line for line in lane[:-1]]
-        rows += [((" " * (len(titles) + 2), "text"), *line) for line in upper]
-        rows.append((*_identity(context), *_figures_and_past(context, plan, lane[-1])))
+        node = context.node
+        chart = lanes.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [lanes.bars(node)]
+        *upper_lines, lowest_line = chart
+        for line in upper_lines:  # the progress of a catch-up replaces the chart
+            rows.append((indent,) if context.node_frame.returning else (indent, *line))
+        rows.append((*_name_and_role(context), *_metrics_and_chart(context, plan, lowest_line)))
     return tuple(fit(row, width) for row in rows)
 
 
-def _figures_and_past(context: NodeContext, plan: _Plan, lane: list[Span]) -> list[Span]:
+def _column_titles(frame: ClusterFrame, plan: _Plan) -> str:
+    """Return the titles of the planned columns, each padded to its width."""
+    titles = f" {columns.NODE.title} "
+    if _part_cells(frame):
+        titles += _part_and_region(frame, columns.PART.title, columns.REGION.title)
+    titles += columns.ROLE.title.ljust(ROLE_CELLS)
+    for column, width in plan.shown.items():
+        is_short = len(column.title) >= width and column in SHORT_TITLES
+        titles += (SHORT_TITLES[column] if is_short else column.title).rjust(width)
+    if plan.timer:
+        titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}"
+    return titles
+
+
+def _metrics_and_chart(context: NodeContext, plan: _Plan, lane: list[Span]) -> list[Span]:
     """Return the rest of a node's row after its role: metrics, election timer, and chart of the past.
 
     A node that is catching up shows its progress in place of the chart, or also of the rates if the
@@ -216,7 +224,7 @@ def _shown_catch_up(context: NodeContext) -> CatchUp | None:
     return with_awaited(context.frame, catch_up)
 
 
-def _identity(context: NodeContext) -> Row:
+def _name_and_role(context: NodeContext) -> Row:
     """Return the cursor, the name, and the role with its note."""
     (words, style) = cells.noted_role(context)
     note = cells.note(context)
@@ -228,22 +236,22 @@ def _identity(context: NodeContext) -> Row:
         style = "crown"
     elif style in ("candidate", "starting"):
         style += " block"
-    elif style not in ("follower", "dim") and context.node_frame.node not in context.frame.late(
+    elif style not in ("follower", "dim") and context.node not in context.frame.late(
         context.view.group
     ):
         style = "alarm"
-    has_fault = any(fault.nodes == (context.node_frame.node,) for fault in context.frame.faults)
+    has_fault = any(fault.nodes == (context.node,) for fault in context.frame.faults)
     if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
         words = f"{words} !"
         style = "warn" if style == "follower" else style
-    is_chosen = context.node_frame.node == context.view.selected
+    is_chosen = context.node == context.view.selected
     place_width = _part_cells(context.frame)
     place = (
-        _place(context.frame, cells.part_name(context)[0], cells.region(context)[0])
+        _part_and_region(context.frame, cells.part_name(context)[0], cells.region(context)[0])
         if place_width
         else ""
     )
-    text = f" {cells.name(context)[0]:<{NAME_CELLS - 1}}{place}{words}"
+    text = f" {context.name:<{NAME_CELLS - 1}}{place}{words}"
     row = fit([(text, style)], NAME_CELLS + place_width + ROLE_CELLS, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),

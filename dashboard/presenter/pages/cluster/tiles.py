@@ -152,14 +152,14 @@ def _client_tiles(clients: ClientFigures) -> list[_Tile]:
     return [
         _Tile(
             ("Operations",),
-            (f"{scaled(now.answered_per_s, 7)}/s", "strong"),
-            f"{scaled(clients.answered, 7)} answered",
+            (f"{scaled(now.answered_per_s, width=7)}/s", "strong"),
+            f"{scaled(clients.answered, width=7)} answered",
             lambda sample: sample.clients.all.answered_per_s if sample.clients else None,
         ),
         _Tile(
             ("Errors",),
-            (f"{scaled(now.errors_per_s, 7)}/s", "warn" if now.errors_per_s else "strong"),
-            f"{scaled(clients.failed + clients.unknown, 7)} so far",
+            (f"{scaled(now.errors_per_s, width=7)}/s", "warn" if now.errors_per_s else "strong"),
+            f"{scaled(clients.failed + clients.unknown, width=7)} so far",
             lambda sample: sample.clients.all.errors_per_s if sample.clients else None,
         ),
         latency,
@@ -169,29 +169,26 @@ def _client_tiles(clients: ClientFigures) -> list[_Tile]:
 def _packet_tile(frame: ClusterFrame) -> _Tile:
     """Return the tile of the packets that all nodes send per second."""
     titles = "Packets sent", "Packets"
-    if not (
-        rates := [
-            node_frame.packets
-            for node_frame in frame.nodes
-            if node_frame.fresh and node_frame.packets
-        ]
-    ):
+    current = (node_frame for node_frame in frame.nodes if node_frame.fresh)
+    rates = [node_frame.packets for node_frame in current if node_frame.packets]
+    if not rates:
         return _Tile(titles, (UNKNOWN, "dim"), "")
     sent = sum(rate.sent_per_s for rate in rates)
     dropped = sum(rate.dropped_per_s for rate in rates)
 
     def past(sample: Sample) -> float | None:
+        """Return the packets per second of all nodes in a sample; None if unknown."""
         known = [rate for rate in sample.packets if rate >= 0]
         return sum(known) if known else None
 
-    value = f"{scaled(sent, 7)}/s", "warn" if dropped else "strong"
-    return _Tile(titles, value, f"{scaled(dropped, 5)}/s dropped", past)
+    value = f"{scaled(sent, width=7)}/s", "warn" if dropped else "strong"
+    return _Tile(titles, value, f"{scaled(dropped, width=5)}/s dropped", past)
 
 
 def _draw_tile(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
     """Draw a tile in a box: its value, its detail, and a small chart if there are rows left."""
     (text, style) = tile.value
-    inner = size.width - 2
+    inner = size.inner_width
     chart_height = max(0, size.height - 4)
     title = next(
         (choice for choice in tile.titles if len(choice) + FRAME_CELLS <= size.width),
@@ -220,9 +217,9 @@ def _draw_tile(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
 
 def _leader_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     """Return the leader's tile, such as "▲ n2 term 3", or an alarm if the group cannot commit."""
-    titles: tuple[str, ...] = (
-        (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
-    )
+    titles: tuple[str, ...] = ("Leader",)
+    if frame.groups > 1:
+        titles = (f"Leader of group {group}", *titles)
     frame = frame.serving()
     titles = (*(f"Leader of {part.name}" for part in frame.parts if part.name), *titles)
     if not has_roles(frame):
@@ -277,15 +274,15 @@ def _commit_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     return _Tile(
         ("Commit index", "Commit"),
         (count(commit_index(frame, group)), "strong"),
-        "" if rate is None else f"+{scaled(rate, 7)}/s",
+        "" if rate is None else f"+{scaled(rate, width=7)}/s",
         lambda sample: picture.history.commit_rate(group, sample.unix_ms),
     )
 
 
 def _batching_tile(context: NodeContext) -> _Tile:
     """Return the tile of one node's entries per fsync."""
-    name = cells.name(context)[0]
-    node = context.node_frame.node
+    name = context.name
+    node = context.node
     group = context.view.group
     is_idle = context.rates is not None and not context.syncs
     rate = "no fsync now" if is_idle else f"{cells.fsyncs(context)[0]} fsyncs/s"

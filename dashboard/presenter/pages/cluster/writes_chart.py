@@ -26,27 +26,34 @@ def counts_writes(frame: ClusterFrame) -> bool:
 
 
 def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]:
-    """Return the chart in exactly `size`. A single row has only the present metrics."""
+    """Chart the writes (and reads) per second, with marks for events, in exactly `size`.
+
+    With a height of one row, only the title with the present values is shown.
+    """
     assert picture.frame is not None
     now = Figures() if picture.problem else figures_of(picture.frame)
     title = title_with_reads(picture.frame, now, size.width - 6) if now.reads_per_s else _title(now)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
     cells = size.width - NAME_CELLS - 3
-    height = size.height - 2
+    height = size.inner_height
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]
     top = close_ceiling(max(map(operations_per_s, samples), default=0))
-    bars = height - 1 if height > 3 else height  # with room, the marks have a row of their own
+    bar_height = (
+        height - 1 if height > 3 else height
+    )  # with room, the marks have a row of their own
     lines = []
     for line in range(height, 0, -1):
-        signs = [(column(value, top, bars, line), "bar" if value else "dim") for value in values]
-        lines.append(with_reads(signs, samples, top, bars, line))
+        signs = [
+            (column(value, top, bar_height, line), "bar" if value else "dim") for value in values
+        ]
+        lines.append(with_reads(signs, samples, top, bar_height, line))
     note_gaps(lines[-1], samples, picture)
     marks = marked_events(picture, group, cells, step_ms)
     draw_marks(lines, marks, picture)
-    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    scale = {1: "0", bar_height: scaled(top, NAME_CELLS - 1)}
     rows = [
         ((f"{scale.get(height - row, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
         for row, signs in enumerate(lines)
@@ -58,7 +65,7 @@ def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]
 
 def _title(now: Figures) -> list[Span]:
     """Return the chart's title: "Writes/s 1,200  at the client: median 2 ms, p99 9 ms"."""
-    title = [("Writes/s ", "title"), (scaled(now.writes_per_s, 7), "strong")]
+    title = [("Writes/s ", "title"), (scaled(now.writes_per_s, width=7), "strong")]
     if now.p50_ms is not None:
         title += [
             (f"  at the {now.measured_at}: median ", "dim"),

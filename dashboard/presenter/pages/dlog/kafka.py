@@ -10,7 +10,7 @@ from dashboard.presenter.view import Scrolled, Size
 def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
     """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
     partitions = kafka.partitions(frame)
-    room = max(1, size.height - 3)
+    room = max(1, size.inner_height - 1)
     first = max(0, min(scroll or 0, len(partitions) - room))
     lines: list[list[Span | str]] = []
     for partition in partitions[first : first + room]:
@@ -27,5 +27,5 @@ def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -
     more = f"{len(partitions) - room} more" if scroll is None else "pgup pgdn"
     note = more if len(partitions) > room else ""
     return Scrolled(
-        box(title, table(columns, lines, size.width - 2), *size, note), len(partitions) - room
+        box(title, table(columns, lines, size.inner_width), *size, note), len(partitions) - room
     )

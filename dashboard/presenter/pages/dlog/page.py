@@ -1,6 +1,7 @@
 """The page of the distributed log: partitions, what still works, consumer groups, storage nodes, and copysets."""
 
 from collections import Counter
+from collections.abc import Mapping
 from functools import lru_cache
 from itertools import product
 from math import ceil
@@ -18,7 +19,7 @@ from dashboard.presenter.parts.panels import Column, advice, byte_size, labelled
 from dashboard.presenter.text import Row, Span, box, clip, printable, scaled
 from dashboard.presenter.view import Picture, Scrolled, Size, View, nodes_shown
 from node.dlog.quorums import Placement
-from node.dlog.status import PartitionSnapshot
+from node.dlog.status import DlogSnapshot, PartitionSnapshot
 
 _SHADES: Final = "·░▓█"
 _TITLE: Final = "Distributed logs", "title"
@@ -34,29 +35,25 @@ _BOX_AND_TITLES: Final = 3
 
 
 def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return two or three boxes of exactly `size`."""
+    """Return the page in exactly `size`: the boxes of the partitions, the consumer groups if any, and the nodes."""
     frame = picture.frame
     if frame is not None and kafka.is_real(frame):
         return partitions_box(frame, size, view.scroll)
-    total = (
-        max((report.total for report in dlog.reports(frame).values()), default=0) if frame else 0
-    )
-    if frame is None or not total:
-        return box([_TITLE], _no_logs_advice(frame, view, size.width - 2) if frame else [], *size)
+    if frame is None:
+        return box([_TITLE], [], *size)
+    total = max((report.total for report in dlog.reports(frame).values()), default=0)
+    if not total:
+        return box([_TITLE], _no_logs_advice(frame, view, size.inner_width), *size)
     troubles = [((f" {line}", "bad"),) for line in dlog.troubles(frame)]
     troubles += [
         ((f" Kafka brokers that are {brokers}", "warn"),) for brokers in missing_brokers(frame)
     ]
     partitions = dlog.partitions(frame)
     lags = dlog.lags(frame)
-    partitions_height = len(partitions) + len(troubles) + _BOX_AND_TITLES
-    groups_wanted = len(lags) + _BOX_AND_TITLES
-    unused = size.height - partitions_height - (groups_wanted if lags else 0)
-    storage_height = max(2, unused, min(len(frame.nodes) + 3, size.height * 2 // 5))
+    storage_height, groups_height = _lower_heights(
+        size.height, len(partitions) + len(troubles), len(lags), len(frame.nodes)
+    )
     rest = size.height - storage_height
-    groups_height = min(groups_wanted, max(rest // 2, rest - partitions_height))
-    if groups_height <= _BOX_AND_TITLES:
-        groups_height = 0
     room = max(1, rest - groups_height - _BOX_AND_TITLES - len(troubles))
     first = max(0, min(view.scroll, len(partitions) - room))
     up = frozenset(frame.reachable())
@@ -65,7 +62,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         _partition_cells(frame, partition, up, name_width)
         for partition in partitions[first : first + room]
     ]
-    rows = table(_COLUMNS, lines, size.width - 2)
+    rows = table(_COLUMNS, lines, size.inner_width)
     active = sum(_state_and_leader(frame, row)[0] == "active" for row in partitions)
     title: list[Span] = [_TITLE, (f"  {active} of {counted(total, 'partition')} active", "dim")]
     if waiting := sum(row.unstable > 0 for row in partitions):
@@ -75,6 +72,17 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     groups = _groups(frame, lags, Size(size.width, groups_height)) if groups_height else ()
     storage = _storage(frame, view, Size(size.width, storage_height))
     return Scrolled((*upper, *groups, *storage), len(partitions) - room)
+
+
+def _lower_heights(height: int, partitions: int, groups: int, nodes: int) -> tuple[int, int]:
+    """Return the heights of the nodes' box and the consumer groups' box, given the rows that each table wants."""
+    partitions_wanted = partitions + _BOX_AND_TITLES
+    groups_wanted = groups + _BOX_AND_TITLES
+    unused = height - partitions_wanted - (groups_wanted if groups else 0)
+    storage_height = max(2, unused, min(nodes + _BOX_AND_TITLES, height * 2 // 5))
+    rest = height - storage_height
+    groups_height = min(groups_wanted, max(rest // 2, rest - partitions_wanted))
+    return storage_height, groups_height if groups_height > _BOX_AND_TITLES else 0
 
 
 def _no_logs_advice(frame: ClusterFrame, view: View, width: int) -> list[Row]:
@@ -93,7 +101,7 @@ def _no_logs_advice(frame: ClusterFrame, view: View, width: int) -> list[Row]:
 def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row, ...]:
     """Draw the consumer groups that fit."""
     width = 20 if size.width < _NARROW else 36
-    shown = lags[: size.height - 3]
+    shown = lags[: size.inner_height - 1]
     columns = (
         Column("group", "left", width_max=width),
         Column("members", "left"),
@@ -106,7 +114,7 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
         members = UNKNOWN if group.members is None else str(group.members)
         if group.members:
             members += " Kafka" if group.is_kafka else " native"
-        unread = scaled(lag, 10), "warn" if lag and not group.members else "text"
+        unread = scaled(lag, width=10), "warn" if lag and not group.members else "text"
         generation = str(group.generation or UNKNOWN)
         lines.append(
             [
@@ -117,7 +125,7 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
                 (" ".join(logs), "dim"),
             ]
         )
-    rows = table(columns, lines, size.width - 2)
+    rows = table(columns, lines, size.inner_width)
     has_more = any(report.has_more_groups for report in dlog.reports(frame).values())
     total = f"{len(lags)} or more" if has_more else len(lags)
     words = f"  {len(shown)} of {total}; all: raftdeck dlog groups"
@@ -140,33 +148,34 @@ def _state_and_leader(frame: ClusterFrame, row: PartitionSnapshot) -> tuple[str,
 
 
 def _partition_cells(
-    frame: ClusterFrame, row: PartitionSnapshot, up: frozenset[int], name_width: int
+    frame: ClusterFrame, partition: PartitionSnapshot, up: frozenset[int], name_width: int
 ) -> list[Span | str]:
     """Return a partition's row, in the order of `_COLUMNS`. `up` has the reachable nodes."""
-    number = f"/{row.number}"
-    name = clip(row.log, name_width - len(number)) + number
-    state, leader = _state_and_leader(frame, row)
+    number = f"/{partition.number}"
+    name = clip(partition.log, name_width - len(number)) + number
+    state, leader = _state_and_leader(frame, partition)
     is_served = frame.brokers is None or leader not in (0, *frame.brokers.silent)
     style = {"active": "text", "ended": "dim"}.get(state, "warn")
-    epoch = row.epochs[-1][0] if row.epochs else UNKNOWN
-    write, seal, read = _write_seal_read(row.placement, up)
-    able = {
+    epoch = partition.epochs[-1][0] if partition.epochs else UNKNOWN
+    write, seal, read = _write_seal_read(partition.placement, up)
+    is_available = {
         "write": write and state == "active",
         "seal": seal,
-        "read": read and (row.phase == "ended" or (row.phase == "active" and is_served)),
+        "read": read
+        and (partition.phase == "ended" or (partition.phase == "active" and is_served)),
     }
-    possible = " ".join(word if can else "-" * len(word) for word, can in able.items())
-    sealed = row.epochs if row.phase == "ended" else row.epochs[:-1]
+    possible = " ".join(word if can else "-" * len(word) for word, can in is_available.items())
+    sealed = partition.epochs if partition.phase == "ended" else partition.epochs[:-1]
     return [
         (name, "strong"),
-        (state, "bad" if row.problem else style),
+        (state, "bad" if partition.problem else style),
         frame.names(leader) if leader else UNKNOWN,
         str(epoch),
-        scaled(row.released, 10),
-        scaled(row.lag, 6),
-        "{}/{}/{}".format(*row.quorums),
-        (possible, "good" if all(able.values()) else "cut"),
-        " ".join(map(frame.names, row.nodes)),
+        scaled(partition.released, width=10),
+        scaled(partition.lag, width=6),
+        "{}/{}/{}".format(*partition.quorums),
+        (possible, "good" if all(is_available.values()) else "cut"),
+        " ".join(map(frame.names, partition.nodes)),
         (
             ", ".join(f"{sealed_epoch} from {start:,}" for sealed_epoch, start in reversed(sealed)),
             "dim",
@@ -182,21 +191,28 @@ def _write_seal_read(placement: Placement, up: frozenset[int]) -> tuple[bool, bo
     return placement.can_write(up), placement.can_seal(up), placement.can_read(up)
 
 
-def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
-    """Draw the nodes. The heat map shows how many records each pair of nodes has in common."""
-    reports = dlog.reports(frame)
+def _copyset_records(
+    frame: ClusterFrame, last_reports: Mapping[int, DlogSnapshot]
+) -> Mapping[tuple[int, ...], int]:
+    """Count the records of each copyset, including the copysets whose nodes are all down."""
+    answering = dlog.reports(frame).keys()
     copysets = dlog.copysets(frame)
+    for node in last_reports.keys() - answering:
+        for copyset, records in last_reports[node].copysets:
+            if answering.isdisjoint(copyset):
+                copysets[copyset] = max(copysets[copyset], records)
+    return copysets
+
+
+def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
+    """Draw each node's stored bytes and repairs, and a heat map of the records that each two nodes share."""
+    reports = dlog.reports(frame)
     last_reports = {
         node_frame.node: node_frame.reported.dlog
         for node_frame in frame.nodes
         if node_frame.reported and node_frame.reported.dlog
     }
-    for node in (
-        last_reports.keys() - reports.keys()
-    ):  # records of which only dead nodes have copies
-        for copyset, records in last_reports[node].copysets:
-            if reports.keys().isdisjoint(copyset):
-                copysets[copyset] = max(copysets[copyset], records)
+    copysets = _copyset_records(frame, last_reports)
     shared: Counter[tuple[int, ...]] = Counter()
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
@@ -204,24 +220,22 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     most = max(shared.values(), default=1)
     head = " node  stored repaired  to check " + "".join(f"{node:>3}" for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
-    shown = [node_frame.node for node_frame in nodes_shown(frame, view, size.height - 3)]
+    shown = [node_frame.node for node_frame in nodes_shown(frame, view, size.inner_height - 1)]
     for node in shown:
         stored = byte_size(last_reports[node].stored_bytes) if node in last_reports else ""
         figures = f"{stored:>7}{'no answer':>19}"
         if (report := reports.get(node)) is not None:
-            figures = f"{byte_size(report.stored_bytes):>7} {scaled(report.repaired, 8):>8} {scaled(report.behind, 9):>9}"
-        cells = (
-            (
-                " " + 2 * _SHADES[ceil(3 * shared[node, other] / most)],
-                "good" if report and other in reports else "cut",
-            )
-            for other in nodes
-        )
+            figures = f"{byte_size(report.stored_bytes):>7} {scaled(report.repaired, width=8):>8} {scaled(report.behind, width=9):>9}"
+        cells: list[Span] = []
+        for other in nodes:
+            shade = _SHADES[ceil((len(_SHADES) - 1) * shared[node, other] / most)]
+            both_answer = report and other in reports
+            cells.append((f" {shade}{shade}", "good" if both_answer else "cut"))
         rows.append(((f" {frame.names(node):<4} {figures} ", "text" if report else "cut"), *cells))
     if len(rows) + len(DLOG_LEGEND) + 3 <= size.height:
         rows += [
             (),
-            *labelled([(word, (text, "dim")) for word, text in DLOG_LEGEND], size.width - 2),
+            *labelled([(word, (text, "dim")) for word, text in DLOG_LEGEND], size.inner_width),
         ]
     words = (
         f"  █ row and column share up to {most:,}; copysets: {len(copysets)}" if copysets else ""

@@ -30,7 +30,7 @@ def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None)
     rates = {node_frame.node: log_bytes_per_s(node_frame) for node_frame in frame.nodes}
     rates |= {node: rate for node, rate in (measured.disks if measured else ()) if node in rates}
     top = max(filter(None, rates.values()), default=1)
-    shown = sorted(sorted(rates, key=lambda node: not leads[node])[: max(0, size.height - 2)])
+    shown = sorted(sorted(rates, key=lambda node: not leads[node])[: max(0, size.inner_height)])
     for node in shown:
         role = "sequencer" if leads[node] else ""
         if leads[node] > 1:

@@ -311,6 +311,7 @@ def as_measured(changes: Sequence[Change], slide: Slide | None) -> list[Change]:
     measurements = [measured for measured in slide.measured if measured.after] if slide else []
 
     def measurement_of(change: Change) -> Measured | None:
+        """Return the lesson's measurement whose period contains the change."""
         for measured in measurements:
             if measured.from_ms <= change.first_ms <= measured.until_ms:
                 return measured
@@ -377,7 +378,7 @@ def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
 def number(value: float) -> str:
     """Format a metric with at least two digits that count."""
     if value >= 99.95 or not value:
-        return scaled(value, 7)
+        return scaled(value, width=7)
     if value >= 0.995:
         return f"{value:.1f}"
     return f"{value:.2g}" if value >= 0.001 else "<0.001"
@@ -391,7 +392,7 @@ def verdict(figure: Figure, difference: Difference, machine: MachineLoad | None)
     if difference.ratio is None:
         return "" if difference.outcome == "idle" else difference.outcome, "dim"
     times = max(difference.ratio, 1 / difference.ratio)
-    words = f"{times:.1f}" if times < 9.95 else scaled(times, 4)
+    words = f"{times:.1f}" if times < 9.95 else scaled(times, width=4)
     text = f"{'↑' if difference.ratio > 1 else '↓'} {words}×"
     if machine and machine.is_disturbed:
         return f"{text}?", "dim"

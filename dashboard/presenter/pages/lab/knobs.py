@@ -29,6 +29,7 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
     live = [knob for knob in live if knob.name != "client_batching" or knobs.client_batching]
 
     def names(part: str) -> list[str]:
+        """Return the names of the knobs in one part of the knob table."""
         return [knob.name for knob in live if knob.part == part and knob.name not in _OF_RAFT]
 
     has_records = frame is None or not KNOBS["load_type"].refusal(frame.kind)
@@ -93,7 +94,7 @@ WIDTH_MIN: Final = _VALUE_X + len("unlimited") + _ARROW_CELLS + 1
 def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Return the panel in a box of exactly `size`."""
     lines = _visible(frame, view, size)
-    inner = size.width - 2
+    inner = size.inner_width
     rows = list[Row]()
     shown = controls(frame)
     chosen = selected(frame, view)
@@ -159,7 +160,7 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
 def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, ...]:
     """Return the lines of the panel that fit, scrolled so that the selected control is visible."""
     lines = _lines(frame)
-    room = max(0, size.height - 2)
+    room = max(0, size.inner_height)
     if size.height < _TITLED_FROM or len(controls(frame)) <= room < len(lines):
         lines = controls(frame)
     name = selected(frame, view)
@@ -203,6 +204,7 @@ def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]
         style = "stale"
 
     def arrow(sign: str, step: int) -> Span:
+        """Return the arrow for one direction, which is faint if the knob can go no further."""
         is_at_limit = knob.turned(value, step) == value
         return "   " if view.readonly else sign, "frame" if is_at_limit else "key2"
 

@@ -60,6 +60,8 @@ from dashboard.presenter.view import Picture, Size, View, nodes_shown
 _FIGURES_WIDTH_MIN: Final = 47
 _LABEL_CELLS: Final = max(len(figure.label) for figure in FIGURES)
 _SCALE_CELLS: Final = 6
+_SPARK_SECONDS: Final = range(10, 61)
+"""The possible lengths of the small chart beside a metric."""
 _ROOMY: Final = 18
 """From this height on, the metrics have column titles."""
 _HELP_FROM: Final = 20
@@ -99,8 +101,8 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
 def figure_at(size: Size, x: int, y: int) -> int | None:
     """Return which row of the metrics a cell is in."""
     first_y = 2 if size.height >= _ROOMY else 1  # below the box's edge and the column titles
-    place = y - first_y
-    return place if x >= panel_size(size).width and 0 <= place < len(FIGURES) else None
+    index = y - first_y
+    return index if x >= panel_size(size).width and 0 <= index < len(FIGURES) else None
 
 
 def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
@@ -185,14 +187,16 @@ def _figure_rows(
     after = change.after(history, now_ms) if change else None
     compared = change.compared(history, now_ms) if change else None
     now = after or reading(history, now_ms, changes[-1].last_ms - 1 if changes else 0)
-    seconds = min(60, room.width - _FIGURES_WIDTH_MIN - 4)
-    past = history.series(now_ms, 1_000, seconds) if seconds >= 10 else []
+    seconds = min(_SPARK_SECONDS[-1], room.width - _FIGURES_WIDTH_MIN - 4)
+    past = history.series(now_ms, 1_000, seconds) if seconds in _SPARK_SECONDS else []
     note = "measuring …" if change and not after else ""
     when = "after" if change and change.measured else "now"
-    titles = f" {note:<{_LABEL_CELLS}}{'before' if change else '':>7}{when:>11}{'':9}"
+    before_title = "before" if change else ""
+    titles = f" {note:<{_LABEL_CELLS}}{before_title:>7}{when:>11}{'':9}"
     rows: list[Row] = []
     if room.height >= _ROOMY:
-        rows.append(((titles + f"last {seconds} s" if past else titles.rstrip(), "dim"),))
+        titles = f"{titles}last {seconds} s" if past else titles.rstrip()
+        rows.append(((titles, "dim"),))
     for index in listed(picture.frame, changes):
         figure = ALL_FIGURES[index]
         is_charted = index == charted(view.lab.figure, changes)
@@ -201,29 +205,28 @@ def _figure_rows(
         style = "dim"
         if change and compared and change.explains(figure):
             factor, style = verdict(figure, compared.differences[index], compared.machine)
+        if len(factor) > 6:
+            factor = factor.replace(" ", "")
         values = [figure.of(sample) for sample in past]
-        line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
+        highest = max(filter(None, values), default=0)
+        line = sparkline(values, highest * 8 / 7, len(past))  # leaves a gap to the row above
         rows.append(
             (
                 (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
                 (f"{old:>9}", "text"),
                 (f"{figure.show(now[index]):>9}", "stale" if change and not after else "strong"),
-                (f" {factor if len(factor) < 7 else factor.replace(' ', ''):<6}", style),
+                (f" {factor:<6}", style),
                 (f"  {line}" if past else "", "bar" if is_charted else "calm"),
             )
         )
-    recent = mean_load(
-        sample.figures.machine for sample in history.between(now_ms - SPAN_MS, now_ms)
-    )
     if change and compared:
-        judged = [
-            difference
-            for figure, difference in zip(ALL_FIGURES, compared.differences, strict=True)
-            if change.explains(figure)
-        ]
-        rows.append(((" ", "text"), caveat(judged, compared.machine)))
+        pairs = zip(ALL_FIGURES, compared.differences, strict=True)
+        effects = [difference for figure, difference in pairs if change.explains(figure)]
+        warning = caveat(effects, compared.machine)
     else:
-        rows.append(((" ", "text"), caveat((), recent)))
+        recent = history.between(now_ms - SPAN_MS, now_ms)
+        warning = caveat((), mean_load(sample.figures.machine for sample in recent))
+    rows.append(((" ", "text"), warning))
     title = _titled(change, room.width - 5) if change else [("Metrics", "title")]
     return box(title, rows, room.width, len(rows) + 2)
 
@@ -246,13 +249,14 @@ def _chart_rows(
     """Return one metric over the last minute."""
     figure = ALL_FIGURES[charted(view.lab.figure, changes)]
     steps = size.width - _SCALE_CELLS - 4
-    height = size.height - 3
+    height = size.inner_height - 1
     step_ms = WINDOW_MS // steps
     values = [
         figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
     ]
 
     def cell_of(unix_ms: int) -> int:
+        """Return the chart's column for a time; negative if it is too old."""
         return steps - 1 - (picture.now_ms // step_ms - unix_ms // step_ms)
 
     # The scale fits the last change. An older value, which may be 100 times as high, ends in an arrow.
@@ -274,14 +278,14 @@ def _chart_rows(
     }
     newest = max(marked, default=-1)
     for line in range(height, 0, -1):
-        signs = (
-            "↑" if line == height and (value or 0) > top else column(value, top, height, line)
-            for value in values
-        )
-        spans = (
-            ("┊", "dim") if sign == " " and x in marked else (sign, "bar" if x > newest else "calm")
-            for x, sign in enumerate(signs)
-        )
+        spans: list[Span] = []
+        for x, value in enumerate(values):
+            is_off_scale = line == height and (value or 0) > top
+            sign = "↑" if is_off_scale else column(value, top, height, line)
+            if sign == " " and x in marked:
+                spans.append(("┊", "dim"))
+            else:
+                spans.append((sign, "bar" if x > newest else "calm"))
         rows.append(((f"{scale.get(line, ''):>{_SCALE_CELLS}} ", "dim"), *merged(spans)))
     title = [(figure.label, "title"), (figure.unit and f" in{figure.unit}", "dim")]
     upper, *body, lower = box(title, rows, *size)
@@ -292,13 +296,13 @@ def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) ->
     """Return the box that lists each node with its role and its fsyncs per second."""
     contexts = cells.node_contexts(picture, frame, view)
     rows = list[Row]()
-    for node_frame in nodes_shown(frame, view, size.height - 2):
+    for node_frame in nodes_shown(frame, view, size.inner_height):
         left = [
             (f" {frame.names(node_frame.node):<4}", "text"),
             cells.noted_role(contexts[node_frame.node]),
         ]
         rows.append(
-            spread(left, [cells.fsyncs(contexts[node_frame.node]), (" ", "text")], size.width - 2)
+            spread(left, [cells.fsyncs(contexts[node_frame.node]), (" ", "text")], size.inner_width)
         )
     more = f" {len(rows)} of {len(contexts)}" if len(rows) < len(contexts) else ""
     return box([("Nodes", "title"), (more, "dim")], rows, *size, "fsyncs/s")
@@ -307,7 +311,7 @@ def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) ->
 def _change_rows(picture: Picture, changes: Sequence[Change], size: Size) -> tuple[Row, ...]:
     """Return the box of the latest changes. Each takes two rows: the knobs, and their effect."""
     rows: list[Row] = []
-    for change in changes[-((size.height - 2) // 2) :]:
+    for change in changes[-((size.inner_height) // 2) :]:
         rows.append(((" ", "text"), *_titled(change, size.width - 4)))
         rows.append((("  ", "text"), *effect_spans(change, picture.history, picture.now_ms)))
     empty: Row = ((" Each change of a knob appears here, with its effect.", "dim"),)

@@ -27,6 +27,8 @@ from dashboard.presenter.text import Row, Span, box, clip, wrapped
 from dashboard.presenter.view import Size, View
 
 _SCALE_CELLS: Final = 8
+_MEDIAN_AND_FACTOR_CELLS: Final = 18
+_SPREAD_CELLS_MAX: Final = 17
 _PLOT_ROWS_MIN: Final = 3
 _PROBLEM_ROWS_MAX: Final = 4
 _LATENCIES: Final = FIGURE_NAMES.index("p50_ms"), FIGURE_NAMES.index("p99_ms")
@@ -103,30 +105,35 @@ def cells_of(sweep: Sweep, index: int) -> list[Cells]:
     ]
 
 
+def _value_table(label: str, cells: Sequence[Cells], inner: int) -> list[Row]:
+    """Return the titles, and for each value of the knob its median, spread and factor."""
+    value_width = max(len(label), *(len(row.value) for row in cells))
+    room = inner - _MEDIAN_AND_FACTOR_CELLS
+    spread_wanted = max(room - value_width, *(len(row.spread) + 1 for row in cells))
+    spread_width = min(_SPREAD_CELLS_MAX, spread_wanted)
+    value_width = min(value_width, max(1, room - spread_width))
+    titles = f" {clip(label, value_width):<{value_width}} {'median':>7}  spread"
+    rows: list[Row] = [((titles, "dim"),)]
+    for row in cells:
+        rows.append(
+            (
+                (f" {clip(row.value, value_width):<{value_width}} ", "text"),
+                (f"{row.median:>7}", "strong"),
+                (f"  {row.spread:<{spread_width}}", "text"),
+                row.verdict,
+            )
+        )
+    return rows
+
+
 def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
-    """Return a box of exactly `size`. A low one has no room for the curve."""
+    """Return a sweep's box in exactly `size`: the curve if there is room, the table, and warnings."""
     index = swept_figure(sweep, view)
     figure = ALL_FIGURES[index]
     curve = sweep.curve(FIGURE_NAMES[index])
     cells = cells_of(sweep, index)
-    inner = size.width - 2
-    width = max(len(_label(sweep)), *(len(value_cells.value) for value_cells in cells))
-    room = inner - 18  # for the value and its spread
-    spread_width = min(
-        17, max(room - width, *(len(value_cells.spread) + 1 for value_cells in cells))
-    )
-    width = min(width, max(1, room - spread_width))
-    rows: list[Row] = [((f" {clip(_label(sweep), width):<{width}} {'median':>7}  spread", "dim"),)]
-    for value_cells in cells:
-        value = f" {clip(value_cells.value, width):<{width}} "
-        rows.append(
-            (
-                (value, "text"),
-                (f"{value_cells.median:>7}", "strong"),
-                (f"  {value_cells.spread:<{spread_width}}", "text"),
-                value_cells.verdict,
-            )
-        )
+    inner = size.inner_width
+    rows = _value_table(_label(sweep), cells, inner)
     differences = [point.difference for point in curve if point.difference]
     if index in OF_TIMERS:
         rows = _trade_rows(sweep)
@@ -143,7 +150,7 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     if sweep.problem:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
-    if (height := size.height - 3 - len(rows)) >= _PLOT_ROWS_MIN:
+    if (height := size.inner_height - 1 - len(rows)) >= _PLOT_ROWS_MIN:
         spreads = [point.spread for point in curve]
         area = Size(inner, height)
         if sweep.knob == "rate" and index in _LATENCIES:
@@ -199,6 +206,7 @@ def _curve(points: Sequence[tuple[int, Spread]], axis: str, height: int) -> list
     signs: dict[tuple[int, int], Span] = {}
 
     def line_of(value: float) -> int:
+        """Return the plot's line for a value, from 0 at the bottom."""
         return round(value / (top or 1) * (height - 1))
 
     for (left, left_spread), (right, right_spread) in pairwise(points):

@@ -47,7 +47,7 @@ def time_panel(
         (f"{milliseconds(time.latency_ms)} ms", "strong"),
         (f" at the {'client' if time.at_client else 'leader'}", "dim"),
     ]
-    inner = Size(size.width - 2, size.height - 2)
+    inner = Size(size.inner_width, size.inner_height)
     rows = (
         _each_part(time, inner)
         if size.height >= TALL_MIN.height

@@ -97,6 +97,7 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         return ""
 
     def after(at_us: int | None) -> str:
+        """Format a time relative to the write's start: " +3 ms"."""
         return "" if at_us is None else f" +{duration((at_us - write.began_us) / 1000)}"
 
     has_ended = write.ended_us is not None and write.ended_us // 1000 <= frame.unix_ms
@@ -112,15 +113,8 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         if (state := node_frame.group(write.group))
     }
     having = {name: state for name, state in states.items() if _has(state, write)}
-    # A node that is down has no status. It has the entry if it wrote it, or said so to its writer.
-    proven = {
-        record.sender
-        for record in carrying
-        if record.kind == "AppendReply" and record.fields["term"] == write.term
-    }
-    proven |= {name for kind, name in times if (kind, name) == ("sync", f"n{write.leader}")}
     names = {name for name, state in having.items() if state.durable >= write.index}
-    names |= proven - states.keys()
+    names |= _proven_copies(carrying, write) - states.keys()  # a node that is down has no status
     brief = len(names) > TIMES_MAX
     stored = [
         name + after(None if brief else times.get(("sync", name)))
@@ -128,9 +122,8 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
     ]
     steps = [f"entry {write.index:,} of term {write.term}"]
     steps.append(f"stored on {', '.join(stored)}" if stored else "not stored")
-    if (has_ended and write.answer) or any(
-        state.commit >= write.index for state in having.values()
-    ):
+    is_committed = any(state.commit >= write.index for state in having.values())
+    if is_committed or (has_ended and write.answer):
         latest_us = write.ended_us if write.answer and write.ended_us else inf
         commits = (
             at_us for (kind, _), at_us in times.items() if kind == "commit" and at_us <= latest_us
@@ -142,6 +135,16 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         steps.append(f"not committed (needs {frame.quorum(write.group)})")
     steps.append(end if has_ended else "not answered")
     return f"put {write.text}: {' · '.join(steps)}"
+
+
+def _proven_copies(carrying: Sequence[MessageRecord], write: Write) -> set[str]:
+    """Name the nodes that the records prove to have the entry: its leader by a sync, a follower by a reply."""
+    return {
+        record.sender
+        for record in carrying
+        if (record.kind == "AppendReply" and record.fields["term"] == write.term)
+        or (record.kind == "sync" and record.sender == f"n{write.leader}")
+    }
 
 
 def _has(state: GroupSnapshot, write: Write) -> bool:

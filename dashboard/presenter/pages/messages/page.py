@@ -13,7 +13,7 @@ from cluster.emulator.status.messages import GAP, MessageRecord, filtered
 from cluster.emulator.status.narrator import clock_text
 from cluster.emulator.status.node_list import listed
 from cluster.emulator.status.nodes import NodeFrame
-from cluster.emulator.status.symbols import FAULTS, MARK, has_roles, standings
+from cluster.emulator.status.symbols import FAULTS, MARK, Standing, has_roles, standings
 from dashboard.presenter.pages.messages.sequence import Lanes, Line, label, lanes_for, line_rows
 from dashboard.presenter.text import (
     Row,
@@ -32,6 +32,8 @@ from dashboard.presenter.view import Picture, Size, View
 MARGINS: Final = ((10, 60), (8, 44))
 """Cells for a time in ms or in tenths of a second, and the cells that it must leave for the labels."""
 HEAD_ROWS: Final = 3
+_NAMED_PITCH_MIN: Final = 3
+"""A narrower track has no room for a name in one row."""
 GUEST_FILTER: Final = "/ -clients -wal hides their messages"
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉"
 _SHOWN_EVENTS: Final = FAULTS | {"started", "thawed", "healed", MARK}
@@ -72,7 +74,8 @@ def matching(
     nodes = [word for word in wanted if word in names]
     kinds = [word for word in wanted if word not in names and not word.startswith("-")]
     found = filtered(records, nodes, kinds, group)
-    for word in (word[1:] for word in wanted if word.startswith("-")):
+    excluded = [word.removeprefix("-") for word in wanted if word.startswith("-")]
+    for word in excluded:
         hidden = filtered(found, [word]) if word in names else filtered(found, (), [word])
         gone = {record.sequence for record in hidden if record.kind != GAP}
         found = [record for record in found if record.sequence not in gone]
@@ -80,8 +83,10 @@ def matching(
     samples = [record for record in example_by_kind.values() if record.kind != GAP]
     bare = (word.removeprefix("-") for word in wanted)
     absent = [word for word in bare if word not in names and not filtered(samples, (), [word])]
+    if not absent:
+        return found, ""
     known = " ".join(sorted({record.kind for record in samples})) or "none"
-    return found, f"No {' or '.join(absent)} so far. Kinds: {known}" if absent else ""
+    return found, f"No {' or '.join(absent)} so far. Kinds: {known}"
 
 
 def event_records(
@@ -117,13 +122,10 @@ def is_held(frame: ClusterFrame | None) -> bool:
 
 def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
     """Return the page in exactly `size`: the heads of the tracks, the diagram, and the selected line's details."""
-    inner = size.width - 2
-    room = size.height - 2
-    nodes = (
-        [picture.names(node_frame.node) for node_frame in listed(picture.frame)]
-        if picture.frame
-        else []
-    )
+    inner = size.inner_width
+    room = size.inner_height
+    node_frames = listed(picture.frame) if picture.frame else ()
+    nodes = [picture.names(node_frame.node) for node_frame in node_frames]
     lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
     margin_width = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
     label_width = inner - margin_width - lanes.width - 1
@@ -132,12 +134,14 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
     place = None if chosen is None else place_of(lines, chosen)
 
     def rows_of(index: int) -> list[Row]:
+        """Draw a line of the diagram, with the cursor and its time in the margin of its first row."""
         line = lines[index]
         is_marked = not line.folded and any(
             record.sequence in traffic.marked for record in line.records
         )
         time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if margin_width > 1 else ""
-        time = time[:-2] if margin_width < MARGINS[0][0] else time
+        if margin_width < MARGINS[0][0]:
+            time = time[:-2]  # tenths of a second
         margins = [("▸" if index == place else " ") + time, "", "", ""]
         rows = line_rows(line, lanes, label_width, marked=is_marked)
         return [
@@ -151,7 +155,9 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
     head = [
         ((" " * margin_width, "text"), *row, (" " + note, style))
         for row, (note, style) in zip(_heads(picture, view, lanes), notes, strict=True)
-    ][: HEAD_ROWS if room > 2 * HEAD_ROWS else 1]
+    ]
+    if room <= 2 * HEAD_ROWS:
+        head = head[:1]
     below = [(traffic.unmatched if _own_filter(view) else "", "warn"), (traffic.write, "mark")]
     if place is not None:
         below.insert(0, (_details(lines[place], picture.epoch_ms), "strong"))
@@ -223,7 +229,8 @@ def _nothing(view: View) -> str:
 def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
     """Return the three lines beside the heads of the tracks."""
     notes: list[Span] = []
-    if is_held(frame := picture.frame):
+    frame = picture.frame
+    if is_held(frame):
         hidden = traffic.held - sum(line.records[0].fate == "held" for line in traffic.lines)
         rest = f", {hidden:,} filtered out" if hidden else ""
         timers = "stand" if frame is None or frame.kind.exposes_timers else "run"
@@ -240,34 +247,49 @@ def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
 
 
 def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
-    """Return three rows: names, roles with terms, timers. Narrow tracks: names downwards, roles."""
+    """Return the three rows above the tracks: names, roles with terms, and election timers."""
     frame = picture.frame
-    pitch = lanes.pitch
-    parts = (
-        {picture.names(node_frame.node): node_frame for node_frame in frame.nodes} if frame else {}
-    )
-    roles = standings(frame, view.group) if frame else {}
-    columns: list[list[Span]] = []
-    for name in lanes.names:
-        node_frame = parts.get(name)
-        sign, _, style = roles[node_frame.node] if node_frame else ("", "", "text")
-        state = node_frame.group(view.group) if node_frame else None
-        short = one_cell(name.removeprefix("n") if node_frame and pitch < 4 else name)
-        named = f"{style} selected" if node_frame and node_frame.node == view.selected else style
-        if pitch < 3:
-            upper = short.rjust(2)[-2] if node_frame else short[0]
-            lower = short[-1]
-            columns.append([(upper, named), (lower, named), (sign, style)])
-            continue
-        terms = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
-        role = next((text for text in terms if len(text) < pitch), sign)
-        timer = _timer(node_frame, view.group, pitch - 1) if node_frame else ""
-        name_width = pitch - 1 if pitch > 3 else pitch
-        columns.append([(short[:name_width], named), (role, style), (timer, "bar")])
+    columns: dict[str, list[Span]] = {}
+    if frame is not None:
+        roles = standings(frame, view.group)
+        for node_frame in frame.nodes:
+            name = picture.names(node_frame.node)
+            columns[name] = _node_head(name, node_frame, roles[node_frame.node], view, lanes.pitch)
+    heads = [columns.get(name) or _client_head(name, lanes.pitch) for name in lanes.names]
     return [
-        tuple(span for column in columns for span in _centred(column[row], pitch))
+        tuple(span for head in heads for span in _centred(head[row], lanes.pitch))
         for row in range(HEAD_ROWS)
     ]
+
+
+def _node_head(
+    name: str, node_frame: NodeFrame, standing: Standing, view: View, pitch: int
+) -> list[Span]:
+    """Return a node's name, role and timer. A narrow track has two digits below each other, and then the role."""
+    sign, _, style = standing
+    name = one_cell(name.removeprefix("n") if pitch < 4 else name)
+    name_style = f"{style} selected" if node_frame.node == view.selected else style
+    if pitch < _NAMED_PITCH_MIN:
+        digits = name.rjust(2)
+        return [(digits[-2], name_style), (digits[-1], name_style), (sign, style)]
+    state = node_frame.group(view.group)
+    with_term = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
+    role = next((text for text in with_term if len(text) < pitch), sign)
+    timer = _timer(node_frame, view.group, pitch - 1)
+    return [(_cut_name(name, pitch), name_style), (role, style), (timer, "bar")]
+
+
+def _client_head(name: str, pitch: int) -> list[Span]:
+    """Return the three head rows of a client or a service, which has only a name."""
+    name = one_cell(name)
+    if pitch < _NAMED_PITCH_MIN:
+        return [(name[0], "text"), (name[-1], "text"), ("", "text")]
+    return [(_cut_name(name, pitch), "text"), ("", "text"), ("", "bar")]
+
+
+def _cut_name(name: str, pitch: int) -> str:
+    """Cut a name to its track. A wide track keeps a space to the next one."""
+    return name[: pitch - 1] if pitch > _NAMED_PITCH_MIN else name[:pitch]
 
 
 def _centred(span: Span, pitch: int) -> Row:

@@ -59,8 +59,8 @@ class Lanes(NamedTuple):
 
     def x(self, name: str) -> int:
         """Return the column of a participant's lifeline."""
-        place = self.names.index(name) if name in self.names else len(self.names) - 1
-        return place * self.pitch + (self.pitch - 1) // 2
+        index = self.names.index(name) if name in self.names else len(self.names) - 1
+        return index * self.pitch + (self.pitch - 1) // 2
 
 
 def lanes_for(names: Sequence[str], width: int) -> Lanes:
@@ -85,11 +85,11 @@ def lines_of(records: Iterable[MessageRecord], opened: Collection[int] = ()) -> 
     for row in fold(unfolded):
         record = row.first
         is_single = row.folded or record.fate == "held" or record.sequence in opened
-        place = None if is_single else _line_to_join(lines, record, opened)
-        if place is None:
+        index = None if is_single else _line_to_join(lines, record, opened)
+        if index is None:
             lines.append(Line(row.records, row.folded))
         else:
-            lines[place] = Line((*lines[place].records, record))
+            lines[index] = Line((*lines[index].records, record))
     return lines
 
 
@@ -97,15 +97,15 @@ def _line_to_join(
     lines: Sequence[Line], record: MessageRecord, opened: Collection[int]
 ) -> int | None:
     """Return the line of equal records. A record never moves above what may have caused it."""
-    for place in range(len(lines) - 1, max(-1, len(lines) - 1 - JOIN_LINES_MAX), -1):
-        line = lines[place]
+    for index in range(len(lines) - 1, max(-1, len(lines) - 1 - JOIN_LINES_MAX), -1):
+        line = lines[index]
         first = line.records[0]
         if line.folded:
             continue
         if record.at_us - first.at_us > JOIN_US:
             return None
         if first.fate != "held" and first.sequence not in opened and _joins(line, record):
-            return place
+            return index
         if first.kind == record.kind and first.sender == record.sender and first.receiver:
             continue  # another part of the same broadcast
         if any(record.sender in (r.sender, r.receiver) or not r.sender for r in line.records):
@@ -117,6 +117,7 @@ def _joins(line: Line, record: MessageRecord) -> bool:
     """Tell whether a record can share a line: all say the same, from one sender or to one receiver."""
 
     def content(message: MessageRecord) -> tuple[object, ...]:
+        """Return what must be equal in records that share a line."""
         return (
             message.kind,
             message.summary,
@@ -140,7 +141,7 @@ def line_rows(line: Line, lanes: Lanes, label_width: int, *, marked: bool = Fals
     """Return a line's arrows and label. A long label continues on further rows."""
     style = "mark" if marked else _style(line)
     width = max(8, label_width)
-    words = [plain(row) for row in wrapped([(printable(label(line)), style)], width, 2)]
+    words = [plain(row) for row in wrapped([(printable(label(line)), style)], width, indent=2)]
     if len(words) > LABEL_ROWS_MAX:
         words[LABEL_ROWS_MAX - 1 :] = [clip(" ".join(words[LABEL_ROWS_MAX - 1 :]), width)]
     drawn = [_cells(lanes, _marks(line, lanes, style)), *[_cells(lanes, {})] * len(words)]

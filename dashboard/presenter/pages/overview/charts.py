@@ -70,23 +70,23 @@ def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def commit_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw commits per second, one second per cell, the newest at the right, with the faults below."""
-    inner = size.width - 2
-    height = size.height - 2
+    inner = size.inner_width
+    height = size.inner_height
     cells = max(1, inner - AXIS_CELLS - 1)
     end = picture.now_ms - picture.now_ms % STEP_MS
     moments = [end - (cells - 1 - cell) * STEP_MS for cell in range(cells)]
     values = [picture.history.commit_rate(view.group, moment) for moment in moments]
     top = nice_ceiling(max((value for value in values if value is not None), default=0))
     title: list[Span] = [("Commits per second", "title")]
-    bars = max(1, height - 1)
-    if bars > 6 and bars % 2:  # an odd number of lines gives no round numbers
-        bars -= 1
-    tick_count = next(ticks for ticks in (5, 4, 2, 1) if bars % ticks == 0)
-    lines_per_tick = bars // tick_count
+    bar_height = max(1, height - 1)
+    if bar_height > 6 and bar_height % 2:  # an odd number of lines gives no round numbers
+        bar_height -= 1
+    tick_count = next(ticks for ticks in (5, 4, 2, 1) if bar_height % ticks == 0)
+    lines_per_tick = bar_height // tick_count
     rows: list[Row] = []
-    for line in range(bars, 0, -1):
-        mark = scaled(top * line / bars, 5) if line % lines_per_tick == 0 else ""
-        text = "".join(column(value, top, bars, line) for value in values)
+    for line in range(bar_height, 0, -1):
+        mark = scaled(top * line / bar_height, width=5) if line % lines_per_tick == 0 else ""
+        text = "".join(column(value, top, bar_height, line) for value in values)
         rows.append(fit([(mark.rjust(5), "dim"), ("┤", "dim"), (text, "bar")], inner))
     if height > 1:
         rows.append(fit([("      ", "dim"), (_marks(picture, moments), "event")], inner))
@@ -97,17 +97,17 @@ def _marks(picture: Picture, moments: list[int]) -> str:
     """Mark the events below the second in which they happened."""
     signs = [" "] * len(moments)
     for event in picture.events:
-        place = (event.unix_ms - moments[0]) // STEP_MS + 1
-        if 0 <= place < len(signs) and (event.kind in FAULTS or signs[place] == " "):
-            signs[place] = event_sign(event.kind)[0]
+        index = (event.unix_ms - moments[0]) // STEP_MS + 1
+        if 0 <= index < len(signs) and (event.kind in FAULTS or signs[index] == " "):
+            signs[index] = event_sign(event.kind)[0]
     return "".join(signs)
 
 
 def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the number of entries per fsync of one node, which shows group commit."""
     frame = picture.frame
-    inner = size.width - 2
-    height = size.height - 2
+    inner = size.inner_width
+    height = size.inner_height
     node = _node_shown(frame, view)
     title: list[Span] = [("Entries per fsync", "title")]
     snapshot = None if frame is None or node is None else frame.node(node).snapshot
@@ -180,7 +180,7 @@ def _short(value: int) -> str:
 def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the duration of each node's writes and syncs: a row per node, a column per power of two."""
     frame = picture.frame
-    inner = size.width - 2
+    inner = size.inner_width
     syncs, window = _recent_syncs(picture)
     title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
     if frame is None:
@@ -188,7 +188,7 @@ def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     cell_width = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
     head = "     " + "".join(title.rjust(cell_width) for title in LATENCY_TITLES)
     rows = [fit([(head, "dim")], inner)]
-    room = size.height - 3
+    room = size.inner_height - 1
     shown = nodes_shown(frame, view, room)
     if len(shown) < len(frame.nodes):
         title = [

@@ -49,6 +49,7 @@ def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord
     older = records[:-LAST_KEPT]
 
     def is_worth_keeping(record: MessageRecord) -> bool:
+        """Tell whether a record is a message that is rare or recent."""
         is_routine = bool(record.family)
         is_recent = (record.ended_us or now_us) > since_us
         return bool(record.receiver) and (is_recent or not is_routine)

@@ -109,13 +109,13 @@ def _log(context: cells.NodeContext) -> Log | None:
 def _label(
     context: cells.NodeContext, *, has_role: bool, is_wordy: bool, has_timer: bool
 ) -> list[Row]:
-    """Return the name with the role, and the term with the vote."""
+    """Return the two pieces of a log's label: "n1 ▲ leader" and " term 3  vote n1". `is_wordy` spells out words."""
     standing = standing_of(context)
     view = context.view
     style = {"leader": "crown", "down": "alarm"}.get(standing.style, standing.style)
     name: Row = (
-        ("▸" if context.node_frame.node == view.selected else " ", "cursor"),
-        (cells.name(context)[0], "strong"),
+        ("▸" if context.node == view.selected else " ", "cursor"),
+        (context.name, "strong"),
         ((has_timer and timer_level(context)) or " ", "bar"),
         (standing.title if has_role else standing.sign, style),
     )
@@ -125,7 +125,8 @@ def _label(
     vote, style = cells.voted_for(context)
     votes = votes_note(context.reading, 0)
     if (vote == UNKNOWN and not votes) or view.hides("vote"):
-        return [name, (*state, (" " * (9 if is_wordy else 4), "dim"))]
+        blank = " " * len("  vote n1" if is_wordy else " ✓n1")  # so that a vote moves no box
+        return [name, (*state, (blank, "dim"))]
     if votes:
         return [name, (*state, ("  " if is_wordy else " ", "dim"), (votes, "candidate"))]
     return [name, (*state, ("  vote " if is_wordy else " ✓", "dim"), (vote, style))]

@@ -119,7 +119,7 @@ def index_row(grid: Grid) -> Row:
 
 
 def box_rows(log: Log, grid: Grid) -> list[Row]:
-    """Return the rows of one log."""
+    """Draw one log: a box for each entry in the grid, … for those left out, and ┃ after the commit index."""
     state = log.state
     middle = (grid.rows - 1) // 2
     shown = [index for index in grid.cells if index <= state.last]
@@ -130,14 +130,18 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
 
     if not shown:
         return words(f" ends at {count(state.last)}" if state.last else " empty log")
-    mark: list[Row] = [(("┃", "dim" if log.is_old else "commit"),)] * grid.rows
-    mark = mark if log.has_commit else words(" ")
-    pieces = [words(" ") if state.commit else mark]
-    for before, index in zip([0, *shown], [*shown, state.last + 1], strict=True):
-        if index > before + 1:
-            pieces += words("…"), mark if before < state.commit < index else words(" ")
+    space = words(" ")
+    mark = space
+    if log.has_commit:
+        mark = [(("┃", "dim" if log.is_old else "commit"),)] * grid.rows
+    pieces = [space if state.commit else mark]
+    previous = 0
+    for index in [*shown, state.last + 1]:  # the last turn draws only a final ellipsis
+        if index > previous + 1:
+            pieces += words("…"), mark if previous < state.commit < index else space
         if index <= state.last:
-            pieces += _box(log, index, grid), mark if index == state.commit else words(" ")
+            pieces += _box(log, index, grid), mark if index == state.commit else space
+        previous = index
     return [tuple(merged(row)) for row in side_by_side(*pieces)]
 
 
@@ -156,7 +160,7 @@ def _box(log: Log, index: int, grid: Grid) -> list[Row]:
         number = ""
         edge = "dim" if log.is_old else "bar"
         fill = "dim" if log.is_old else "text"
-    label = number and f" {number} "
+    label = f" {number} " if number else ""
     if grid.rows == 1:
         text = f"{number} {_shortened(content, cells - len(number) - 1)}".strip()
         text = widths.ljust(text, cells) if content else widths.center(text, cells)
@@ -165,16 +169,21 @@ def _box(log: Log, index: int, grid: Grid) -> list[Row]:
     content = _shortened(content, cells)
 
     def row(ends: str, inside: Span, pad: str) -> Row:
+        """Return a row of the box: `inside` centred between the two `ends`, filled with `pad`."""
         left, odd = divmod(cells - widths.cells(inside[0]), 2)
         return (ends[0] + pad * left, edge), inside, (pad * (left + odd) + ends[1], edge)
 
     if grid.rows == 2:
-        content = content and widths.center(content, min(cells, widths.cells(content) + 2))
+        if content:
+            content = widths.center(content, min(cells, widths.cells(content) + 2))
         return [row("┌┐", (label, fill), line), row("└┘", (content, edge), line)]
     title = ""
     texts = [number, content]
-    if grid.rows < BOX_ROWS_MAX:
-        title, texts = (label, [content]) if content else ("", [number])
+    if grid.rows < BOX_ROWS_MAX and content:  # with one row inside, the term moves to the edge
+        title = label
+        texts = [content]
+    elif grid.rows < BOX_ROWS_MAX:
+        texts = [number]
     body = [row(side * 2, (widths.center(text, cells), fill), " ") for text in texts]
     return [row("┌┐", (title, edge), line), *body, row("└┘", ("", edge), line)]
 

@@ -43,27 +43,34 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
     frame = picture.frame
     assert frame is not None
     rows: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
-    has_all = shows_each_message(frame) or frame.kind.names_messages or bool(view.messages.only)
-    records = _records_to_list(frame, view, traffic.records, has_all=has_all)
+    lists_routine = (
+        shows_each_message(frame) or frame.kind.names_messages or bool(view.messages.only)
+    )
+    records = _records_to_list(frame, view, traffic.records, has_all=lists_routine)
     if size.height >= PANE_ROWS:
-        left = size.width * 9 // 20
+        events_width = size.width * 9 // 20
         height = size.height - len(rows)
-        events, _ = newest_event_rows(picture, view, Size(left - 2, height - 2))
-        words = message_rows(records, Size(size.width - left - 2, height - 2))
-        title = "Last messages" if has_all else "Last votes and rare messages"
+        events, _ = newest_event_rows(picture, view, Size(events_width - 2, height - 2))
+        words = message_rows(records, Size(size.width - events_width - 2, height - 2))
+        title = "Last messages" if lists_routine else "Last votes and rare messages"
         panes = (
-            box([("Events", "title"), *fault_spans(frame.faults, left - 12)], events, left, height),
-            box([(title, "title")], words, size.width - left, height),
+            box(
+                [("Events", "title"), *fault_spans(frame.faults, events_width - 12)],
+                events,
+                events_width,
+                height,
+            ),
+            box([(title, "title")], words, size.width - events_width, height),
         )
         return [*rows, *side_by_side(*panes)]
     faults = [fault for fault in frame.faults if fault.action != HOLD]  # the legend says "held"
-    if view.slide is None and faults and not (has_all and size.height - len(rows) < 2):
+    if view.slide is None and faults and not (lists_routine and size.height - len(rows) < 2):
         rows.append(tuple(fault_spans(faults, size.width)))
-    if has_all and (room := size.height - len(rows)) > 0:
+    if lists_routine and (room := size.height - len(rows)) > 0:
         if view.slide is None and not rows and room > 1:
             room -= 1  # keep a row for the events
         rows += message_rows(records, Size(size.width, room))
-    if (room := size.height - len(rows)) > 0 and (view.slide is None or not has_all):
+    if (room := size.height - len(rows)) > 0 and (view.slide is None or not lists_routine):
         rows += newest_event_rows(picture, view, Size(size.width, room))[0]
     return rows[: size.height]
 
@@ -101,20 +108,20 @@ def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
     """Return the first records that fit, in the order of time. Equal ones with a common end share a row."""
     groups: list[list[MessageRecord]] = []
     for record in records:
-        if same := next((group for group in groups if _joins(group, record)), None):
-            same.append(record)
+        if equal := next((group for group in groups if _joins(group, record)), None):
+            equal.append(record)
         elif len(groups) < size.height:
             groups.append([record])
     held_total = sum(record.fate == "held" for record in records)
     held_shown = sum(record.fate == "held" for group in groups for record in group)
     held = held_total - held_shown
     rows: list[Row] = []
-    for same in sorted(groups, key=lambda group: group[0].at_us):
+    for equal in sorted(groups, key=lambda group: group[0].at_us):
         more = [(f" (+{held} held)", "dim")] if held and not rows else []
         room = size.width - width_of(more)
         forms = [
-            ((f" {_names(record.sender for record in same)} ", "strong"), *wording)
-            for wording in _forms(same)
+            ((f" {_names(record.sender for record in equal)} ", "strong"), *wording)
+            for wording in _forms(equal)
         ]
         form = next((form for form in forms if width_of(form) <= room), fit(forms[-1], room))
         rows.append((*form, *more))

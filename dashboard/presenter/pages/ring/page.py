@@ -180,7 +180,7 @@ def _votes(contexts: Iterable[cells.NodeContext]) -> list[Row]:
     if not candidates:
         return []
     best = max(candidates, key=lambda node: len(node.state.votes) if node.state else 0)
-    return [((f"{cells.name(best)[0]}: {votes_note(best.reading)}", "candidate"),)]
+    return [((f"{best.name}: {votes_note(best.reading)}", "candidate"),)]
 
 
 def _role_meanings(contexts: Iterable[cells.NodeContext]) -> list[Row]:
@@ -203,7 +203,7 @@ def _log_meanings(shown: list[cells.NodeContext], *, has_short_votes: bool) -> l
         found.append(((f"{len(shown)} of {len(frame.nodes)} logs shown: j k", "dim"),))
     if not view.hides("commit"):
         found.append((("┃", "commit"), (" committed up to here", "dim")))
-    if old := [cells.name(node)[0] for node in shown if node.state and not node.node_frame.fresh]:
+    if old := [node.name for node in shown if node.state and not node.node_frame.fresh]:
         found.append(((f"{','.join(old)}: last known log", "dim"),))
     if has_short_votes and not view.hides("vote"):
         found.append((("✓n1", "text"), (" its vote", "dim")))

@@ -8,7 +8,7 @@ a link. A `NodeContext` is one node at the shown moment.
 
 import math
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from itertools import combinations
 from typing import Final
 
@@ -42,6 +42,11 @@ FLIGHTS_MAX: Final = 60
 TAIL_DOTS: Final = 9
 BESIDE_DOTS: Final = (0, -4, -8)
 """If a link is too short for a message's word, the word goes this far above it."""
+_BORDER_FROM: Final = 3
+"""The height from which a card has a border."""
+_SIDE_NAMES_CELLS_MAX: Final = 50
+_BADGES: Final = {"leader": "crown", "down": "alarm", "candidate": "held"}
+"""For the style of a role that stands out, its inverse style."""
 _LEVELS: Final = "▁▂▃▄▅▆▇█"
 Legend = dict[str, Span]
 """The signs on the screen, by their meanings."""
@@ -80,17 +85,24 @@ def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
     cut = frame.cut_links()
     if frame.emulation and (regions := frame.hardware.by_region(nodes)):
         nodes = [node for members in regions.values() for node in members]
-    if len(sides := divided(nodes, cut)) > 1:
+    sides = divided(nodes, cut)
+    if len(sides) > 1:
         return seats_for(seated(nodes, sides), room)
+    return seats_for(tuple(_cycle(nodes, cut) or nodes), room)
+
+
+def _cycle(nodes: Sequence[int], cut: Set[tuple[int, int]]) -> list[int]:
+    """Return the nodes along the cycle that the uncut links form; empty if they form no single cycle."""
     linked = {
         node: [peer for peer in nodes if peer != node and not {(node, peer), (peer, node)} <= cut]
         for node in nodes
     }
-    cycle = nodes[:1]
-    if all(len(peers) == 2 for peers in linked.values()):
-        while later := [peer for peer in linked[cycle[-1]] if peer not in cycle]:
-            cycle.append(later[0])
-    return seats_for(tuple(cycle if len(cycle) == len(nodes) else nodes), room)
+    if not nodes or any(len(peers) != 2 for peers in linked.values()):
+        return []
+    cycle = [nodes[0]]
+    while unvisited := [peer for peer in linked[cycle[-1]] if peer not in cycle]:
+        cycle.append(unvisited[0])
+    return cycle if len(cycle) == len(nodes) else []
 
 
 # ---- sides -------------------------------------------------------------------------------------
@@ -102,8 +114,10 @@ def _divide(
     """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
     nodes = tuple(node for node in seats.areas if node != CLIENT)
     cut = frame.cut_links()
-    if len(groups := divided(nodes, cut)) == 1:
-        return Sketch(size, grounds(frame, nodes, size) if frame.emulation else None), groups, {}
+    groups = divided(nodes, cut)
+    if len(groups) == 1:
+        regions = grounds(frame, nodes, size) if frame.emulation else None
+        return Sketch(size, regions), groups, {}
     sides = tuple(_side(frame, view, group, index) for index, group in enumerate(groups))
     one_way = frozenset(
         (target, source)
@@ -114,7 +128,8 @@ def _divide(
     is_open = any(
         (source in group) != (target in group) for source, target in one_way for group in groups
     )
-    legend = {f"cut: {words}" if len(words) < 50 else "cut": ONE_WAY_WALL if is_open else WALL}
+    meaning = f"cut: {words}" if len(words) < _SIDE_NAMES_CELLS_MAX else "cut"
+    legend = {meaning: ONE_WAY_WALL if is_open else WALL}
     return Sketch(size, backdrop(nodes, size, sides, one_way)), groups, legend
 
 
@@ -145,26 +160,38 @@ def standing_of(context: cells.NodeContext) -> Standing:
     )
 
 
+def _term_text(context: cells.NodeContext) -> str:
+    """Return a node's term for its card; empty if it is unknown or a lesson hides it."""
+    if context.state is None or context.view.hides("term"):
+        return ""
+    return scaled(context.figure("term"), width=4)
+
+
+def _small_card(context: cells.NodeContext, area: Area) -> list[Row]:
+    """Draw a node without a border, in one or two rows: its name, term and timer, and then its role."""
+    standing = standing_of(context)
+    style = _BADGES.get(standing.style) or f"{standing.style} selected"
+    cursor = "▸" if context.node == context.view.selected else " "
+    text = f"{cursor}{context.name}"
+    if area.height == 1:
+        text += standing.sign
+    term = _term_text(context)
+    if term and len(f"{text} t{term}") < area.width:
+        text += f" t{term}"
+    first = spread([(text, style)], [(timer_level(context), "bar selected")], area.width, style)
+    if context.frame.emulation and len(text) + 2 > area.width:  # the name matters more
+        first = fit([(text, style)], area.width, style)
+    return [first, fit([(standing.title, style)], area.width, style)][: area.height]
+
+
 def _card(context: cells.NodeContext, area: Area) -> list[Row]:
     """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
+    if area.height < _BORDER_FROM:
+        return _small_card(context, area)
     standing = standing_of(context)
-    is_selected = context.node_frame.node == context.view.selected
-    name = cells.name(context)[0]
-    term = scaled(context.figure("term"), 4) if context.state else ""
-    term = "" if context.view.hides("term") else term
-    badge = {"leader": "crown", "down": "alarm", "candidate": "held"}.get(standing.style)
-    cursor = "▸" if is_selected else " "
-    if area.height < 3:
-        style = badge or f"{standing.style} selected"
-        text = f"{cursor}{name}"
-        if area.height == 1:
-            text += standing.sign
-        if term and len(text + term) + 3 <= area.width:
-            text += f" t{term}"
-        first = spread([(text, style)], [(timer_level(context), "bar selected")], area.width, style)
-        if context.frame.emulation and len(text) + 2 > area.width:  # the name matters more
-            first = fit([(text, style)], area.width, style)
-        return [first, fit([(standing.title, style)], area.width, style)][: area.height]
+    name = context.name
+    term = _term_text(context)
+    cursor = "▸" if context.node == context.view.selected else " "
     leads = (
         context.state is not None
         and context.state.role == "leader"
@@ -182,11 +209,12 @@ def _card(context: cells.NodeContext, area: Area) -> list[Row]:
         term_label = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
     title += (flat,) * (inner - width_of(title) - len(term_label))
     title += ((term_label, cells.term(context)[1]),)
-    body = [(standing.title, badge or standing.style)]
+    body = [(standing.title, _BADGES.get(standing.style, standing.style))]
     commit = ""
     if context.state is not None and not context.view.is_for_beginners:
         # The log beside it has this state, which can be newer than a leader's own status.
-        commit = f"commit {scaled(context.state.commit if context.node_frame.knows('commit') else None, 7)}"
+        index = context.state.commit if context.node_frame.knows("commit") else None
+        commit = f"commit {scaled(index, width=7)}"
     body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
@@ -254,7 +282,7 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
     for node, rate in rates.items():
         if rate:
             sketch.dots(seats.paths[CLIENT, node], "term5")
-    return {"replies/s": (scaled(math.ceil(total), 5), "term5")} if total else {}
+    return {"replies/s": (scaled(math.ceil(total), width=5), "term5")} if total else {}
 
 
 # ---- links and messages ------------------------------------------------------------------------
@@ -272,31 +300,28 @@ def _draw_links(
     alive = [node_frame.node for node_frame in listed(frame) if node_frame.process.state.alive]
     if frame.emulation is not None:  # regions change who is a neighbour
         alive = [node for node in seats.areas if node in alive]
-    lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
-    spoke = seats.paths[CLIENT, leader] if leader else ()
-    lines["frame"] += spoke
+    dots_by_style: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
+    client_link = seats.paths[CLIENT, leader] if leader else ()
+    dots_by_style["frame"] += client_link
     legend: Legend = {}
     broken: list[Sequence[Dot]] = []
     for (first_seat, node), (second_seat, peer) in combinations(enumerate(alive), 2):
         path = seats.paths[node, peer]
-        ways = [link for link in ((node, peer), (peer, node)) if link not in cut]
+        open_directions = [link for link in ((node, peer), (peer, node)) if link not in cut]
         sign = signs.get((node, peer)) or signs.get((peer, node))
-        if not ways:
-            broken += [path for side in sides if node in side and peer in side]
-        elif len(ways) == 1:
+        is_adjacent = second_seat - first_seat in (1, len(alive) - 1)
+        is_notable = cut or leader in (node, peer)
+        if not open_directions:
+            if any(node in side and peer in side for side in sides):
+                broken.append(path)
+        elif len(open_directions) == 1:
             legend["one way only"] = ("►", "alarm")
-            path = seats.paths[ways[0]]
-            lines["event"] += path
+            path = seats.paths[open_directions[0]]
+            dots_by_style["event"] += path
             for share in (0.2, 0.8) if len(path) > 30 else (0.6,):
                 sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "alarm"),))
-        elif (
-            len(alive) <= MESH_MAX
-            or cut
-            or sign
-            or leader in (node, peer)
-            or second_seat - first_seat in (1, len(alive) - 1)
-        ):
-            lines["spark" if cut or leader in (node, peer) else "frame"] += path
+        elif is_notable or sign or is_adjacent or len(alive) <= MESH_MAX:
+            dots_by_style["spark" if is_notable else "frame"] += path
             if sign:
                 sketch.label(_near(path, 0.5), ((sign, "event"),))
     if len(broken) > CROSSES_MAX:
@@ -304,9 +329,9 @@ def _draw_links(
         broken = []
     for path in broken:
         legend["cut link"] = "╳", "alarm"
-        sketch.label(_beside(_near(path, 0.5), spoke), (legend["cut link"],))
-        lines["frame"] += path
-    for style, dots in lines.items():
+        sketch.label(_beside(_near(path, 0.5), client_link), (legend["cut link"],))
+        dots_by_style["frame"] += path
+    for style, dots in dots_by_style.items():
         sketch.dots(dots, style)
     return legend
 
@@ -316,7 +341,7 @@ def _draw_flights(
 ) -> None:
     """Draw each message at its place on its link, with a short trail of dots behind it."""
     numbers = {frame.names(node_frame.node): node_frame.node for node_frame in frame.nodes}
-    # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
+    # A sampled message may be older than a fault, and must not seem to cross a closed link.
     dead = {node_frame.node for node_frame in frame.nodes if not node_frame.fresh}
     cut = frame.cut_links()
     closed = cut | {link for link in seats.paths if dead.intersection(link)}

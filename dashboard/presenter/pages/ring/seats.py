@@ -57,6 +57,7 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
     top = (size.height - card.height - height) // 2
 
     def area(right: float, down: float) -> Area:
+        """Return the area of a card at a point of the unit circle, scaled to the ellipse."""
         x = (size.width - card.width) // 2 + round(right / widest * width / 2)
         return Area(x, top + round((down + 1) / (lowest + 1) * height), *card)
 

@@ -184,6 +184,7 @@ def _label(
     near |= {(x, y + dy) for card in cards for x, y in _around(card) for dy in (-1, 1)}  # for notes
 
     def cost(place: Area) -> tuple[int, float]:
+        """Rank a position: by how close it is to lines, and then by its distance from the side's middle."""
         ends = place.x, place.x + place.width // 2, place.x + place.width - 1
         crowded = sum((x, place.y) in near for x in ends)
         return crowded, math.dist(_centre(place), middle)
