@@ -23,7 +23,7 @@ _LABEL_CELLS_MIN: Final = 8
 def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dict[int, Event]:
     """Return the events to mark by their cells, the oldest first.
 
-    A failover is shorter than a cell, so an event gives way to a newer one by moving to the left.
+    A failover is shorter than a cell, so an event moves to the left if a newer one has its cell.
     Events of one kind in one cell get one mark.
     """
     found: dict[tuple[int, str], list[Event]] = {}
@@ -73,7 +73,7 @@ def _label(event: Event, picture: Picture) -> str:
 
 
 def legend(marks: dict[int, Event], room: int) -> str:
-    """Explain the signs: "✖ killed ▲ elected". Those of the oldest events give way."""
+    """Explain the signs: "✖ killed ▲ elected". If `room` is short, those of the oldest events are left out."""
     kinds = dict.fromkeys(event.kind for event in reversed(marks.values()))
     parts = [f"{event_sign(kind)[0]} {_WORDS[kind]}" for kind in kinds]
     while len(" ".join(parts)) > room and parts:

@@ -142,7 +142,7 @@ def redraw_key(frame: ClusterFrame, group: int) -> object:
 
 
 def _have_logs_news(picture: Picture, view: View, nodes: Iterable[NodeContext]) -> bool:
-    """Tell whether a node lags, or the part of the logs that is drawn has seen an election or an absence."""
+    """Tell whether the log map is worth its room: a node lags, or there was a recent election or outage."""
     samples = picture.history.series(picture.now_ms, 1_000, SPAN_MS // 1_000)
     terms = {
         sample.groups[view.group][1] for sample in samples if view.group < len(sample.groups)

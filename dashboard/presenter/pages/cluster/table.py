@@ -1,6 +1,6 @@
 """The table of the first screen: each node's role, metrics and last minute in one place.
 
-Every row has the commit index, the batching and MB/s. Other columns give way to them. The leader and every node in
+Every row has the commit index, the batching and MB/s. Other columns are dropped to make room for them. The leader and every node in
 trouble stand out in inverse colours, and red is only for faults.
 
 A `NodeContext` is one node at the shown moment. A node's past is the small chart of its throughput at the
@@ -47,7 +47,7 @@ _SPARE: Final = (
     columns.FSYNC_MEDIAN, columns.FSYNCS, columns.WAITING, columns.BEHIND, columns.UNSYNCED, columns.PACKETS_IN,
     columns.LATENCY, columns.PACKETS_OUT, columns.CARD_USE, columns.DISK_USE, columns.DROPPED, columns.ERRORS,
 )  # fmt: skip
-"""On a narrow screen, the columns give way in this order."""
+"""On a narrow screen, the columns are dropped in this order."""
 _ROOMY: Final = {
     columns.PER_FSYNC: 15,
     columns.FSYNCS: 10,

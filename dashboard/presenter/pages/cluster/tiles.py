@@ -299,7 +299,7 @@ def _written_tile(frame: ClusterFrame) -> _Tile:
     titles = ("Written to logs", "Logs")
     wal = figures_of(frame).wal_bytes_per_s
     reporting = [node_frame for node_frame in frame.nodes if node_frame.snapshot]
-    if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
+    if reporting and all(lacks_wal(node_frame, frame.kind) for node_frame in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
     if wal is None:
         return _Tile(titles, (UNKNOWN, "dim"), "")

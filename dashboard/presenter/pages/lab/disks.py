@@ -24,13 +24,15 @@ def sequencers(frame: ClusterFrame) -> Counter[int]:
 
 
 def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None) -> tuple[Row, ...]:
-    """Return a box of exactly `size`. If not all nodes fit, the sequencers are shown first."""
+    """Draw each node's MB/s as a bar, in a box of exactly `size`. If not all nodes fit, the sequencers are shown first."""
     leads = sequencers(frame)
     rows = list[Row]()
     rates = {node_frame.node: log_bytes_per_s(node_frame) for node_frame in frame.nodes}
-    rates |= {node: rate for node, rate in (measured.disks if measured else ()) if node in rates}
+    if measured:
+        rates |= {node: rate for node, rate in measured.disks if node in rates}
     top = max(filter(None, rates.values()), default=1)
-    shown = sorted(sorted(rates, key=lambda node: not leads[node])[: max(0, size.inner_height)])
+    sequencers_first = sorted(rates, key=lambda node: not leads[node])
+    shown = sorted(sequencers_first[: max(0, size.inner_height)])
     for node in shown:
         role = "sequencer" if leads[node] else ""
         if leads[node] > 1:

@@ -108,7 +108,10 @@ def _line_to_join(
             return index
         if first.kind == record.kind and first.sender == record.sender and first.receiver:
             continue  # another part of the same broadcast
-        if any(record.sender in (r.sender, r.receiver) or not r.sender for r in line.records):
+        if any(
+            record.sender in (other.sender, other.receiver) or not other.sender
+            for other in line.records
+        ):
             return None
     return None
 
