@@ -7,14 +7,16 @@ without the cut, and the state fails only if it is rejected twice. If the check 
 final state, it cannot evaluate the cuts of that run, and a rejected state leaves the verdict open.
 """
 
-from collections.abc import Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
+from typing import NamedTuple
 
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.outcomes import Outcome
 from cluster.external.tracer.targeted_fault import Target, TargetedFault
 from cluster.external.tracer.tree import remove
+from cluster.testing.check.finding import Finding
 from cluster.testing.crash.checker import Answer, Checker
 from cluster.testing.crash.context import CHECK, MORE_TIME, TRIES_MAX, Context, Progress
 from cluster.testing.crash.cuts import CUTS, PowerCuts
@@ -24,6 +26,14 @@ from cluster.testing.crash.replay import Replay
 from cluster.testing.crash.search import Search
 from cluster.testing.crash.states import State
 from cluster.testing.crash.trials import copy_directory
+from cluster.testing.crash.verdict import CoverageGap, Note, Observation
+
+
+class _Searched(NamedTuple):
+    """The result of the cuts of one run."""
+
+    is_complete: bool
+    problems: Sequence[Finding] = ()
 
 
 class Aftermath:
@@ -40,38 +50,42 @@ class Aftermath:
         self._disk = Disk(self._scratch.directory, side, mode="mapped")
         self._excused = 0
 
-    def run(self, context: Context, targets: Sequence[Target]) -> None:
-        """Add the findings of the first run that fails. Raises `UsageError`, `DoubtError` and `CopyError`."""
+    def run(self, context: Context, targets: Sequence[Target]) -> Iterator[Observation]:
+        """Yield the results, up to the first run that fails. Raises `UsageError`, `DoubtError` and `CopyError`."""
         with closing(self._disk):
-            self._run_all(context, targets)
+            yield from self._run_all(context, targets)
 
-    def _run_all(self, context: Context, targets: Sequence[Target]) -> None:
-        done, total, findings = 0, len(targets), len(context.found)
-        for at, target in enumerate(targets):
-            if context.share >= 1 or len(context.found) > findings:
+    def _run_all(self, context: Context, targets: Sequence[Target]) -> Iterator[Observation]:
+        done = 0
+        total = len(targets)
+        problems: Sequence[Finding] = ()
+        for index, target in enumerate(targets):
+            if context.share >= 1 or problems:
                 break
-            text = f"power cuts after a failed call: {at:,} of {len(targets):,} runs"
-            context.show(Progress(max(context.share, at / len(targets)), text))
+            text = f"power cuts after a failed call: {index:,} of {len(targets):,} runs"
+            context.show(Progress(max(context.share, index / len(targets)), text))
             if (recording := self._struck(context, target)).struck:
-                done += self._search(context, recording)
+                is_complete, problems = yield from self._search(context, recording)
+                done += is_complete
             else:  # threads or chance have changed the run, so that the call did not come
                 total -= 1
+        yield from problems
         self._record.is_complete &= done == len(targets)
-        if done < total and len(context.found) == findings:
-            context.leave_open(
+        if done < total and not problems:
+            yield CoverageGap(
                 CUTS, f"after a failed call, only a sample of them was checked; {MORE_TIME}"
             )
-        context.notes.append(
+        yield Note(
             f"covered: each power cut after a failed call, in {done:,} of {total:,} runs"
             " that may go on after it"
         )
         if missed := len(targets) - total:
             calls = "1 failed call" if missed == 1 else f"{missed:,} failed calls"
             reason = f"none was tried after {calls} that did not come again"
-            context.leave_open(CUTS, f"{reason}; let the program make the same calls in each run")
+            yield CoverageGap(CUTS, f"{reason}; let the program make the same calls in each run")
         if self._excused:
             states = "1 state" if self._excused == 1 else f"{self._excused:,} states"
-            context.notes.append(
+            yield Note(
                 f"After a failed call and a cut, the check accepted {states} only"
                 " with an exit code. That hides a loss unless it also checks the data when it gets one."
             )
@@ -97,8 +111,10 @@ class Aftermath:
                 errors, lambda _: None
             )
 
-    def _search(self, context: Context, recording: Recording) -> bool:
-        """Return whether all cuts of a run were checked."""
+    def _search(
+        self, context: Context, recording: Recording
+    ) -> Generator[CoverageGap, None, _Searched]:
+        """Check the cuts of one run, and yield what they cannot test."""
         search = Search(self._scratch, self._checker, bytes(recording.printed), self._check_s)
         if context.plan.check is not None and recording.exit_code is not None:
             # A check may accept what an error leaves only if it gets an exit code.
@@ -107,7 +123,7 @@ class Aftermath:
         search.build(end)
         context.see_end(self._scratch.directory)
         if search.check(end).checked.answer is not Answer.PASSED:
-            return False  # this run differs from the first one
+            return _Searched(is_complete=False)  # this run differs from the first one
         knows_errors = not search.excused  # else the check cannot judge this run before its exit
         # Some file systems refuse every sync of a directory, so SQLite ignores that error for a new file.
         is_lenient = recording.struck[0].operation.kind == "dir-sync"
@@ -117,15 +133,15 @@ class Aftermath:
         cuts = PowerCuts(context)
         self._record.cuts_possible += recording.cuts_possible
         if search.failures and not knows_errors:
-            context.leave_open(
+            yield CoverageGap(
                 CHECK,
                 "it rejects a power cut after a failed call, but without an exit code it also rejects"
                 " that run without a cut; let it accept what an error leaves",
             )
-            return False
+            return _Searched(is_complete=False)
         cuts.count(search)
-        cuts.leave_untested(recording)
-        if search.failures:
-            context.found += cuts.judge_failures(search, recording, end)
+        yield from cuts.untested_changes(recording)
+        problems = cuts.judge_failures(search, recording, end) if search.failures else []
         has_all_cuts = len(search.answers) == recording.cuts_possible
-        return is_done and has_all_cuts and recording.exit_code is not None
+        is_complete = is_done and has_all_cuts and recording.exit_code is not None
+        return _Searched(is_complete, problems)

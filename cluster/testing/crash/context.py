@@ -3,9 +3,8 @@
 import glob
 import math
 import shlex
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -13,9 +12,9 @@ from cluster.common.text.plain import printable
 from cluster.external.tracer import outside
 from cluster.external.tracer.records import Operation
 from cluster.testing.chaos.evidence.crash import CrashRecord
-from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.plan import Plan
 from cluster.testing.crash.scratch import Scratch
+from cluster.testing.crash.verdict import CoverageGap, Note
 from wal.common.system.clock import monotonic
 
 PROGRAM: Final = "the program"
@@ -44,9 +43,9 @@ class Progress(NamedTuple):
     text: str
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
-    """The test of one fault. It has `plan.limit_s` from `began` on, and collects its findings and notes."""
+    """What one phase of a test works with. The phase has `plan.limit_s` seconds from `began` on."""
 
     plan: Plan
     seed: int
@@ -55,35 +54,34 @@ class Context:
     """The run's own, with the report."""
     record: CrashRecord
     show: Callable[[Progress], None]
-    began: float = field(default_factory=monotonic)
-    found: list[Finding] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
-    whole_limit_s: float = 0
+    began: float
+    whole_limit_s: float
     """The user's limit, which all faults share."""
-    gaps: list[Finding] = field(default_factory=list)
-    """What the faults have not tested. Each turns a pass into `unknown`, and none excuses a failure."""
-    needs_all_names: bool = True
+    needs_all_names: bool
     """Whether the verdict can depend on the order of changes of names, which a rename from outside hides."""
-    see_end: Callable[[Path], None] = lambda _: None
+    see_end: Callable[[Path], None]
     """Gets the directory as a run has left it, before the power cuts of that run are checked."""
 
-    def leave_open(self, subject: str, reason: str) -> None:
-        """Add to the `gaps`."""
-        self.gaps.append(Finding(subject, Verdict.UNKNOWN, printable(reason)))
-
-    def watching_check(self, side: Path) -> AbstractContextManager[None]:
-        """Return a block for a check. An outside file is data if the program wrote it and the check reads it."""
-
-        def on_read(path: str) -> None:
+    def watch_check[Result](
+        self, side: Path, run_check: Callable[[], Result]
+    ) -> tuple[Result, list[CoverageGap]]:
+        """Run a check. Also return a gap for each file that it reads and the program wrote outside its directory."""
+        paths: list[str] = []
+        with outside.watching_reads(side, paths.append):
+            checked = run_check()
+        gaps = []
+        for path in paths:
             if not self.plan.is_disposable(path):
                 reason = f"it reads {path}, which no fault reaches"
                 advice = f"give the program a relative path for it, or {advise_declaring(path)}"
-                self.leave_open(CHECK, f"{reason}; {advice}")
+                gaps.append(CoverageGap(CHECK, f"{reason}; {advice}"))
+        return checked, gaps
 
-        return outside.watching_reads(side, on_read)
+    def outside_writes(self, paths: Iterable[str]) -> Iterator[CoverageGap | Note]:
+        """Report the files that the program has left outside its directory.
 
-    def see_outside(self, paths: Iterable[str]) -> None:
-        """Take the files that the program has left outside its directory. A check shows whether they matter."""
+        With a check, a note is enough, because `watch_check` shows whether they matter.
+        """
         if not (kept := [path for path in paths if not self.plan.is_disposable(path)]):
             return
         others = f" and {len(kept) - 1:,} more" if kept[1:] else ""
@@ -92,9 +90,11 @@ class Context:
         )
         advice = "give the program a relative path for it"
         if self.plan.check is None:
-            self.leave_open(PROGRAM, f"it wrote {place}; {advice}, or {advise_declaring(kept[0])}")
+            yield CoverageGap(
+                PROGRAM, f"it wrote {place}; {advice}, or {advise_declaring(kept[0])}"
+            )
         else:
-            self.notes.append(f"The program wrote {place}. To test such a file, {advice}.")
+            yield Note(f"The program wrote {place}. To test such a file, {advice}.")
 
     def moved_in(self, operations: Sequence[Operation]) -> str:
         """Return the first file that came from outside the directory and may matter, or nothing."""
@@ -122,12 +122,12 @@ class Context:
         """How much of the time limit is used."""
         return (monotonic() - self.began) / self.plan.limit_s
 
-    def run_out_of_time(self, subject: str, remaining_s: float) -> None:
-        """Add a gap for the faults that were not tried. `remaining_s` is an estimate of their time."""
+    def timeout_gap(self, subject: str, remaining_s: float) -> CoverageGap:
+        """Return the gap for the faults that were not tried. `remaining_s` is an estimate of their time."""
         needed_s = len(self.plan.faults) * (monotonic() - self.began + remaining_s)
         limit_s = math.ceil(2 * max(needed_s, self.whole_limit_s))  # the program may take half
         reason = "the time was over before every disk operation was tested"
-        self.leave_open(subject, f"{reason}; --time-limit {limit_s} should be enough")
+        return CoverageGap(subject, f"{reason}; --time-limit {limit_s} should be enough")
 
     def new_failure(self) -> tuple[int, Path]:
         """Return the next number for a failure, and a new directory for its state."""

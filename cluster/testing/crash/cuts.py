@@ -50,6 +50,7 @@ from cluster.testing.crash.recording import PRINTED_BYTES_MAX, TRACED_MAX, Cut, 
 from cluster.testing.crash.scratch import last_lines, last_lines_of
 from cluster.testing.crash.search import Failure, Search
 from cluster.testing.crash.states import State
+from cluster.testing.crash.verdict import CoverageGap, Note, Observation
 from wal.common.system.clock import monotonic
 
 CUTS: Final = "power cuts"
@@ -66,11 +67,10 @@ class PowerCuts:
         self._context, self._record = context, context.record
         self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
         self._directory, self._show = context.directory, context.show
-        self._found, self._notes = context.found, context.notes
         self._side = context.scratch.base / "side"
 
-    def run(self, checker: Checker) -> None:
-        """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
+    def run(self, checker: Checker) -> Iterator[Observation]:
+        """Record a run, check its cuts, and yield the results. Raises `UsageError`, `DoubtError` and `CopyError`."""
         plan, scratch = self._plan, self._scratch
         with closing(Disk(scratch.directory, self._side, mode="mapped")) as disk:
             start = State(Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome())
@@ -78,7 +78,7 @@ class PowerCuts:
             scratch.scripts.check(plan.command)
             recorder = Recorder(plan, scratch, disk, self._seed)
             recording = recorder.run(self._directory / ERRORS, self._show_program)
-        self._judge(recording, checker)
+        yield from self._judge(recording, checker)
 
     def _check_start(self, checker: Checker, start: State) -> None:
         """Check a copy, because a check may change the directory."""
@@ -98,14 +98,13 @@ class PowerCuts:
             Progress(self._context.share, f"the program runs: {operations:,} disk operations")
         )
 
-    def _judge(self, recording: Recording, checker: Checker) -> None:
+    def _judge(self, recording: Recording, checker: Checker) -> Iterator[Observation]:
         record, printed = self._record, bytes(recording.printed)
         (self._directory / OUTPUT).write_bytes(printed)
         record.exit_code, record.operations = recording.exit_code, recording.operations
         record.cuts_possible = recording.cuts_possible
-        ending = self._judge_program(recording)
-        self._found.append(ending)
-        self._context.see_outside(recording.outside)
+        yield self._judge_program(recording)
+        yield from self._context.outside_writes(recording.outside)
         if not recording.has_changes or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
@@ -113,15 +112,15 @@ class PowerCuts:
         search.build(end)
         self._context.see_end(self._scratch.directory)
         search_began = monotonic()
-        with self._context.watching_check(self._side):
-            checked = search.check(end).checked
+        checked, gaps = self._context.watch_check(self._side, lambda: search.check(end).checked)
+        yield from gaps
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, after the program ran"
             if recording.exit_code == 0:
                 advice = checked.advice or ACCEPT_END
                 raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
             problem = f"it {checked.ending} on what the program left; let the program end well"
-            self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, quoted(checked.lines)))
+            yield Finding(CHECK, Verdict.UNKNOWN, problem, quoted(checked.lines))
             return
         search.limit_s = min(self._plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         is_done = search.explore(
@@ -129,37 +128,38 @@ class PowerCuts:
         )
         self.count(search)
         record.is_complete = is_done and record.cuts == record.cuts_possible
-        self._found += self.judge_failures(search, recording, end) or [
-            Finding(CUTS, Verdict.PASS, f"the check passed on {record.states:,} states")
-        ]
+        if failures := self.judge_failures(search, recording, end):
+            yield from failures
+        else:
+            yield Finding(CUTS, Verdict.PASS, f"the check passed on {record.states:,} states")
         title = "Outcomes of the cut before each operation (several can leave the same state)"
         record.timelines[title] = overview(recording, search.answers)
-        self._notes += self._coverage(recording, search, is_done)
-        self.leave_untested(recording)
+        yield from map(Note, self._coverage(recording, search, is_done))
+        yield from self.untested_changes(recording)
         if recording.exit_code is None:
             reason = f"it was stopped after {recording.seconds:.0f} s, so its later changes were not tested"
-            self._context.leave_open(PROGRAM, f"{reason}; {MORE_TIME}")
+            yield CoverageGap(PROGRAM, f"{reason}; {MORE_TIME}")
         if not (is_done or search.failures):
             state_s = (monotonic() - search_began) / len(search.checked)
-            self._context.run_out_of_time(CUTS, state_s * _STATES_PER_CUT * record.cuts_possible)
+            yield self._context.timeout_gap(CUTS, state_s * _STATES_PER_CUT * record.cuts_possible)
         elif not (record.is_complete or search.failures):
-            self._context.leave_open(CUTS, f"only a sample of them was checked; {MORE_TIME}")
+            yield CoverageGap(CUTS, f"only a sample of them was checked; {MORE_TIME}")
 
-    def leave_untested(self, recording: Recording) -> None:
-        """Add the changes that no cut of a run could undo to the gaps."""
+    def untested_changes(self, recording: Recording) -> Iterator[CoverageGap]:
+        """Yield a gap for each change that no cut of a run could undo."""
         gaps = recording.figures.untested if recording.figures else ()
         operations = [one.operation for one in recording.trace]
         for gap in gaps:
             if gap.why is Untested.MOVED_IN and recording.operations <= TRACED_MAX:
                 if moved := self._context.moved_in(operations):
-                    self._context.leave_open(CUTS, str(Gap(Untested.MOVED_IN, moved)))
+                    yield CoverageGap(CUTS, str(Gap(Untested.MOVED_IN, moved)))
             elif gap.why is not Untested.MAPPED:
-                self._context.leave_open(CUTS, str(gap))
+                yield CoverageGap(CUTS, str(gap))
         if mapped := self._context.lasting(recording.unwatched, operations):
             gap = Gap(Untested.MAPPED, mapped[0])
-            self._context.leave_open(CUTS, f"{gap}; {advise_declaring(mapped[0])}")
+            yield CoverageGap(CUTS, f"{gap}; {advise_declaring(mapped[0])}")
         if recording.has_left_children:
-            self._context.leave_open(PROGRAM, LEFT_CHILDREN)
+            yield CoverageGap(PROGRAM, LEFT_CHILDREN)
 
     def count(self, search: Search) -> None:
         """Add what a search has checked to the record."""

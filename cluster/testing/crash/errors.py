@@ -33,6 +33,7 @@ from cluster.testing.crash.judge import Judge, Ruling
 from cluster.testing.crash.plan import EXIT_VARIABLE
 from cluster.testing.crash.steps import Kinds, by_kind, in_turns
 from cluster.testing.crash.trials import Trial, Trials
+from cluster.testing.crash.verdict import CoverageGap, Note, Observation
 from wal.common.system.clock import monotonic
 
 FAILURES_MAX: Final = 50
@@ -71,8 +72,8 @@ class Errors:
         self.survived: dict[int, Target] = {}
         """By `Trial.course`: the faults after which the program has passed and may have gone on."""
 
-    def run(self) -> None:
-        """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
+    def run(self) -> Iterator[Observation]:
+        """Inject the fault at each operation, and yield the results. Raises `UsageError`, `DoubtError` and `CopyError`."""
         context, sweep = self._context, self._sweep
         sweep.runs_possible = len(self._waiting)
         while self._waiting:
@@ -80,14 +81,20 @@ class Errors:
                 break
             index, target = self._waiting.popleft()
             self._results.setdefault(index, []).append(self._try(index, target))
-        context.found += self._judge_failures() or [self._passed()]
+        if failures := self._judge_failures():
+            yield from failures
+        else:
+            if sweep.runs < sweep.runs_possible:
+                run_s = (monotonic() - context.began) / max(1, sweep.runs)
+                yield context.timeout_gap(self._name, run_s * sweep.runs_possible)
+            yield self._finding_without_failures()
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
-        context.notes.append(self._coverage())
+        yield Note(self._coverage())
         for reason in self._gaps():
-            context.leave_open(self._name, reason)
+            yield CoverageGap(self._name, reason)
         if self._has_silent_success and self._judge.rule is None and not sweep.failed:
-            context.notes.append(
+            yield Note(
                 "After some failed calls, the program printed nothing and exited with 0. Only a"
                 f" check that looks at ${EXIT_VARIABLE} can tell whether that success was true."
             )
@@ -191,11 +198,9 @@ class Errors:
             return Kept(state)
         return Kept(state, printable(shlex.quote(str(script))))
 
-    def _passed(self) -> Finding:
+    def _finding_without_failures(self) -> Finding:
+        """Return a pass, unless the fault never took effect."""
         sweep = self._sweep
-        if sweep.runs < sweep.runs_possible:
-            run_s = (monotonic() - self._context.began) / max(1, sweep.runs)
-            self._context.run_out_of_time(self._name, run_s * sweep.runs_possible)
         if sweep.struck:
             runs = "1 run" if sweep.struck == 1 else f"{sweep.struck:,} runs"
             return Finding(self._name, Verdict.PASS, f"the files were correct after {runs}")

@@ -1,7 +1,7 @@
 """Learns from undisturbed runs what is right, and judges a run with a fault: by the user's check, or by `rule`."""
 
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Generator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -34,6 +34,7 @@ from cluster.testing.crash.rule import Rule, shown
 from cluster.testing.crash.search import CONFIRMATIONS
 from cluster.testing.crash.suspects import Suspects, Tail
 from cluster.testing.crash.trials import Trial, Trials
+from cluster.testing.crash.verdict import CoverageGap
 
 UNTRUE: Final = "untrue success"
 HANG_S_MIN: Final = 2.0
@@ -86,8 +87,8 @@ class Judge:
         """A file of the setup that the program changes, but that is disposable."""
         self._usual_writes: dict[str, int] = {}
 
-    def prepare(self) -> Finding:
-        """Run the program without a fault, and return how it did. Raises `UsageError`."""
+    def prepare(self) -> Generator[CoverageGap, None, Finding]:
+        """Run the program without a fault. Yield what cannot be tested, and return how it did. Raises `UsageError`."""
         context, plan, directory = self._context, self._plan, self._context.scratch.directory
         if plan.check is not None:
             self._trials.restore(self._trials.original)
@@ -99,7 +100,7 @@ class Judge:
         (context.directory / OUTPUT).write_bytes(trial.printed)
         (context.directory / ERRORS).write_bytes(self._trials.errors.read_bytes())
         if trial.has_left_children:
-            context.leave_open(PROGRAM, LEFT_CHILDREN)
+            yield CoverageGap(PROGRAM, LEFT_CHILDREN)
         if problem := _unfit(trial):
             lines = [*quoted(trial.output), *([ELSEWHERE] if trial.exit_code else [])]
             return Finding(PROGRAM, Verdict.UNKNOWN, problem, lines)
@@ -108,8 +109,10 @@ class Judge:
             return self._repeat(self._show) or Finding(PROGRAM, Verdict.PASS, "it exited with 0")
         directory.rename(self._end)
         self._trials.restore(self._end)
-        with context.watching_check(self._trials.side):
-            checked = self._checker(0).run(trial.printed, plan.limit_s)
+        checked, gaps = context.watch_check(
+            self._trials.side, lambda: self._checker(0).run(trial.printed, plan.limit_s)
+        )
+        yield from gaps
         self._demand(checked, "after", ACCEPT_END)
         self.check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         return Finding(PROGRAM, Verdict.PASS, "it exited with 0")

@@ -3,7 +3,7 @@
 import errno
 import os
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -29,12 +29,14 @@ from cluster.testing.crash.context import ERRORS, Context, Progress, declaration
 from cluster.testing.crash.cuts import CUTS, PowerCuts
 from cluster.testing.crash.errors import Errors
 from cluster.testing.crash.judge import Judge
+from cluster.testing.crash.new_files import Doubt
 from cluster.testing.crash.plan import Check, Fault, Plan, describe, with_exit_code
 from cluster.testing.crash.replay import Replay
 from cluster.testing.crash.rule import RULE, Rule
 from cluster.testing.crash.scratch import Scratch
 from cluster.testing.crash.steps import in_turns
 from cluster.testing.crash.trials import Trials
+from cluster.testing.crash.verdict import Abort, Observation, RuleStatus, combine
 from node.system import cluster_time
 from wal.common.system.clock import monotonic
 
@@ -81,30 +83,27 @@ class _CrashTest:
         directory: Path,
         show: Callable[[Progress], None],
     ) -> None:
-        self._plan, self._seed, self._scratch = plan, seed, scratch
-        self._directory, self._show = directory, show
+        self._plan = plan
+        self._seed = seed
+        self._scratch = scratch
+        self._directory = directory
+        self._show = show
         self._began = monotonic()
         self._rule: Rule | None = None
         """The rule, once it has files to judge."""
+        self._why_rule_is_idle = ""
         self._record = CrashRecord(
-            list(map(printable, masked(plan.command))),
-            masked_line(describe(plan.setup)),
-            masked_line(describe(plan.check)),
-            plan.model,
+            command=list(map(printable, masked(plan.command))),
+            setup=masked_line(describe(plan.setup)),
+            check=masked_line(describe(plan.check)),
+            model=plan.model,
             faults=list(plan.faults),
             sweeps={fault: Sweep() for fault in plan.faults if fault != "powercut"},
             rule=RULE if plan.check is None else "",
         )
         if callable(plan.check):
             self._plan = replace(plan, check=reading_exit_codes(plan.check))
-        deeds = " and ".join(_DEEDS[fault] for fault in plan.faults).replace(
-            " and ", ", ", len(plan.faults) - 2
-        )
-        title = f"raftdeck {deeds} under the program, and checked what was left."
-        self._evidence = Evidence(Scenario(title, name=plan.name), seed, crash=self._record)
-        self._evidence.began_unix_ms = cluster_time.unix_ms()
-        self._found, self._notes = self._evidence.found, self._evidence.notes
-        self._gaps: list[Finding] = []
+        self._began_unix_ms = cluster_time.unix_ms()
 
     @property
     def _elapsed_s(self) -> float:
@@ -117,94 +116,101 @@ class _CrashTest:
         words = scratch.scripts.in_words(plan.command)
         if os.sep not in words[0] or not os.access(scratch.directory / words[0], os.X_OK):
             check_command(plan.command)
+        findings, notes = combine(list(self._observe(words)), self._rule_status())
+        if plan.disposable:
+            notes.append(f"disposable: {printable(shlex.join(plan.disposable))}")
+        evidence = Evidence(
+            Scenario(_title(plan.faults), name=plan.name),  # evidence.json keeps both in this table
+            self._seed,
+            began_unix_ms=self._began_unix_ms,
+            seconds=self._elapsed_s,
+            found=findings,
+            notes=notes,
+            crash=self._record,
+        )
+        evidence.save(self._directory)
+        self._save_recipe()
+
+    def _observe(self, words: list[str]) -> Iterator[Observation]:
+        """Yield the observations of all phases. If raftdeck cannot follow the program, the last is an `Abort`."""
+        subject = CUTS if self._plan.faults == ("powercut",) else "the faults"
         try:
-            self._try_faults(words)
+            yield from self._run_phases(words)
         except DoubtError as error:
-            self._doubt(f"raftdeck cannot tell what was synced: {error}")
+            yield Abort(subject, f"raftdeck cannot tell what was synced: {error}")
         except CopyError as error:
             if error.errno in _NO_SPACE:
                 raise
-            self._doubt(f"raftdeck cannot make a true copy of the directory: {error.strerror}")
-        self._add_gaps()
-        self._notes[:] = dict.fromkeys(self._notes)
-        if self._rule is not None and self._record.strikes:
-            self._notes.append(f"rule: {RULE}")
-        if plan.disposable:
-            self._notes.append(f"disposable: {printable(shlex.join(plan.disposable))}")
-        self._evidence.seconds = self._elapsed_s
-        self._evidence.save(self._directory)
-        self._save_recipe()
+            reason = f"raftdeck cannot make a true copy of the directory: {error.strerror}"
+            yield Abort(subject, reason)
 
-    def _add_gaps(self) -> None:
-        """What was not tested takes a pass away. Beside another verdict it is a note."""
-        if self._rule is not None and (doubt := self._rule.doubt):
-            advice = "name the files that may be lost with --disposable"
-            if doubt.file:
-                advice = f"if {printable(doubt.file)} may be lost, add {declaration(doubt.file)}"
-            reason = (
-                f"after a fault, {doubt.text}; raftdeck cannot tell whether that loses data."
-                f" Decide with --check, or {advice}"
-            )
-            self._gaps.append(Finding("the rule", Verdict.UNKNOWN, reason))
-        gaps = {one.reason: one for one in self._gaps}
-        if all(one.verdict is Verdict.PASS for one in self._found):
-            self._found += gaps.values()
-        else:
-            told = " ".join(one.reason for one in self._found)
-            self._notes += [
-                f"{x.judge}: {x.reason}." for x in gaps.values() if x.reason not in told
-            ]
-
-    def _doubt(self, reason: str) -> None:
-        """Only the failures of an earlier fault stay: their runs had no such doubt."""
-        subject = CUTS if self._plan.faults == ("powercut",) else "the faults"
-        failed = [one for one in self._found if one.verdict is Verdict.FAIL and one.fault]
-        self._found[:] = [*failed, Finding(subject, Verdict.UNKNOWN, reason)]
-
-    def _try_faults(self, words: list[str]) -> None:
-        """Power cuts come last, because their search can use any time that the others leave."""
-        plan, scratch = self._plan, self._scratch
+    def _run_phases(self, words: list[str]) -> Iterator[Observation]:
+        """Try each fault. Power cuts come last, because their search can use any time that the others leave."""
+        plan = self._plan
         if plan.faults == ("powercut",) and plan.check is not None:
-            PowerCuts(self._context(plan.faults)).run(self._checker(plan.check))
+            yield from PowerCuts(self._context(plan.faults)).run(self._checker(plan.check))
             return
-        stdin, survived = Replay(plan.stdin), list[dict[int, Target]]()
-        with Trials(words, scratch, stdin) as trials:
+        has_cuts = "powercut" in plan.faults
+        stdin = Replay(plan.stdin)
+        survived: list[dict[int, Target]] = []
+        with Trials(words, self._scratch, stdin) as trials:
             judge = Judge(self._context(), trials)
-            self._found.append(program := judge.prepare())
-            outside, self._rule = trials.outside, judge.rule
-            others = [fault for fault in plan.faults if fault != "powercut"]
-            for done, fault in enumerate(others if program.verdict is Verdict.PASS else []):
-                errors = Errors(self._context(plan.faults[done:]), fault, trials, judge)
-                errors.run()
-                survived.append(errors.survived)
-        check = plan.check or (judge.rule if program.verdict is Verdict.PASS else None)
-        if "powercut" in plan.faults and check is not None:
+            undisturbed = yield from judge.prepare()
+            outside = trials.outside
+            self._rule = judge.rule
+            if judge.is_idle:
+                self._why_rule_is_idle = _why_idle(judge.exempt)
+            has_passed = undisturbed.verdict is Verdict.PASS
+            if not (has_passed and has_cuts):  # the power cuts report their own undisturbed run
+                yield undisturbed
+            if has_passed:
+                survived = yield from self._inject_errors(trials, judge)
+        check = plan.check or (judge.rule if has_passed else None)
+        if has_cuts and check is not None:
             (self._directory / ERRORS).unlink()
-            if program.verdict is Verdict.PASS:
-                self._found.remove(program)  # power cuts judge the program again
-            targets = dict(in_turns(one.items() for one in survived))
-            self._cut_all_runs(check, stdin, list(targets.values()), judge.check_s)
-        else:  # power cuts have the same finding
-            self._context().see_outside(outside)
-        if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
-            self._found.append(Finding("the rule", Verdict.UNKNOWN, _why_idle(judge.exempt)))
-            self._rule = None
+            targets = dict(in_turns(by_course.items() for by_course in survived))
+            yield from self._cut_all_runs(check, stdin, list(targets.values()), judge.check_s)
+        else:  # the power cuts report these files too
+            yield from self._context().outside_writes(outside)
+
+    def _inject_errors(
+        self, trials: Trials, judge: Judge
+    ) -> Generator[Observation, None, list[dict[int, Target]]]:
+        """Try the full disk and the I/O errors. Return `Errors.survived` for each of the two."""
+        survived = []
+        faults = [fault for fault in self._plan.faults if fault != "powercut"]
+        for done, fault in enumerate(faults):
+            errors = Errors(self._context(self._plan.faults[done:]), fault, trials, judge)
+            yield from errors.run()
+            survived.append(errors.survived)
+        return survived
 
     def _cut_all_runs(
         self, check: Check, stdin: Replay, targets: list[Target], check_s: float
-    ) -> None:
+    ) -> Iterator[Observation]:
         """Cut the power in an undisturbed run. If that passes, cut it after each of these faults."""
-        checker, context, earlier = (
-            self._checker(check),
-            self._context(["powercut"]),
-            len(self._found),
-        )
+        checker = self._checker(check)
+        context = self._context(["powercut"])
         aftermath = Aftermath(context, check, stdin, check_s) if targets else None
+        has_passed = True
         with stdin.opened() as descriptor:
-            context.plan = replace(context.plan, stdin=descriptor)
-            PowerCuts(context).run(checker)
-        if aftermath and all(one.verdict is Verdict.PASS for one in self._found[earlier:]):
-            aftermath.run(self._context(["powercut"]), targets)
+            cuts = PowerCuts(replace(context, plan=replace(context.plan, stdin=descriptor)))
+            for observation in cuts.run(checker):
+                if isinstance(observation, Finding) and observation.verdict is not Verdict.PASS:
+                    has_passed = False
+                yield observation
+        if aftermath and has_passed:
+            yield from aftermath.run(self._context(["powercut"]), targets)
+
+    def _rule_status(self) -> RuleStatus:
+        if self._rule is None:
+            return RuleStatus()
+        doubt = self._rule.doubt
+        return RuleStatus(
+            applied_text=RULE if self._record.strikes else "",
+            why_idle=self._why_rule_is_idle,
+            why_undecided=_why_undecided(doubt) if doubt else "",
+        )
 
     def _checker(self, check: Check) -> Checker:
         return Checker(with_exit_code(check, None), self._scratch)
@@ -215,23 +221,18 @@ class _CrashTest:
         if waiting and len(plan.faults) > 1:
             left_s = max(plan.limit_s - self._elapsed_s, plan.limit_s / (2 * len(plan.faults)))
             plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
-        context = Context(
-            plan,
-            self._seed,
-            self._scratch,
-            self._directory,
-            self._record,
-            self._show,
-            began,
-            self._found,
-            self._notes,
-            self._plan.limit_s,
-            self._gaps,
-            self._rule is None or self._rule.relates_files,
+        return Context(
+            plan=plan,
+            seed=self._seed,
+            scratch=self._scratch,
+            directory=self._directory,
+            record=self._record,
+            show=self._show,
+            began=began,
+            whole_limit_s=self._plan.limit_s,
+            needs_all_names=self._rule is None or self._rule.relates_files,
+            see_end=(lambda _: None) if self._rule is None else self._rule.see_end,
         )
-        if self._rule is not None:
-            context.see_end = self._rule.see_end
-        return context
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:
@@ -239,6 +240,23 @@ class _CrashTest:
         home = shlex.quote(str(self._scratch.home))
         commands = f'cd {home} || exit\nexec raftdeck crash-test "$@" {shlex.join(words)}'
         write_repro(self._directory, "Runs the whole crash test again.", commands)
+
+
+def _title(faults: Sequence[Fault]) -> str:
+    """Return the sentence at the top of the report."""
+    deeds = " and ".join(_DEEDS[fault] for fault in faults).replace(" and ", ", ", len(faults) - 2)
+    return f"raftdeck {deeds} under the program, and checked what was left."
+
+
+def _why_undecided(doubt: Doubt) -> str:
+    """Explain a state that the rule can neither accept nor reject."""
+    advice = "name the files that may be lost with --disposable"
+    if doubt.file:
+        advice = f"if {printable(doubt.file)} may be lost, add {declaration(doubt.file)}"
+    return (
+        f"after a fault, {doubt.text}; raftdeck cannot tell whether that loses data."
+        f" Decide with --check, or {advice}"
+    )
 
 
 def _why_idle(exempt: str) -> str:
