@@ -109,7 +109,7 @@ def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
 
 def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "cluster.testing.chaos.report.result.explanation", lambda _: ["read 3 at 1.0 s"]
+        "cluster.testing.chaos.report.cluster_text.explanation", lambda _: ["read 3 at 1.0 s"]
     )
     result = failed(tmp_path, Finding("linearizable", Verdict.FAIL, "stale read"), breach=None)
     assert "read 3 at 1.0 s" in str(result)

@@ -30,8 +30,8 @@ from cluster.testing.chaos.evidence.exposure import nemesis_of
 from cluster.testing.chaos.evidence.record import CommandRecord
 from cluster.testing.chaos.judge.blame import WARNED
 from cluster.testing.chaos.report.by_kind import reporter_of
+from cluster.testing.chaos.report.judged import JudgedResult
 from cluster.testing.chaos.report.requests import request_lanes
-from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.workloads.last_reads import is_change
 from cluster.testing.chaos.workloads.messages import without_code
 from cluster.testing.check.history import Status
@@ -56,7 +56,7 @@ Points = Sequence[tuple[float, float | None]]
 class Charts:
     """Draws one run."""
 
-    def __init__(self, result: RunResult) -> None:
+    def __init__(self, result: JudgedResult) -> None:
         self._result = result
         self._evidence = result.evidence
         self.setting = setting_of_run(result)
@@ -319,7 +319,7 @@ class Charts:
         return self._axis.drawing(shapes, HEIGHT)
 
 
-def setting_of_run(result: RunResult) -> Setting:
+def setting_of_run(result: JudgedResult) -> Setting:
     """Return the time, the faults and the leaders of a run."""
     evidence = result.evidence
     seconds, at, faults = max(evidence.seconds, 0.1), evidence.at, []
