@@ -32,12 +32,12 @@ class Track(Struct, frozen=True, forbid_unknown_fields=True):
 @cache
 def course() -> Mapping[str, Path]:
     """Return the file of every lesson and of every part, by name."""
-    found = {}
+    paths = {}
     for path in sorted(LESSONS.glob("*.toml")):
-        found[path.stem] = path
+        paths[path.stem] = path
         names = [step["part"]["name"] for step in read_toml(path)["step"] if "part" in step]
-        found |= {name: PartPath.of(path, name) for name in names}
-    return found
+        paths |= {name: PartPath.of(path, name) for name in names}
+    return paths
 
 
 def tracks() -> dict[str, Track]:
@@ -69,8 +69,10 @@ def find(where: str) -> Path:
         raise CommandError(Exit.USAGE, why)
     if not path.is_file():
         names = [*known, *chaos_scripts()]
-        near = [name for name in names if where in name] or difflib.get_close_matches(where, names)
-        hint = f" (did you mean {near[0]!r}?)" if near else ""
+        similar = [name for name in names if where in name] or difflib.get_close_matches(
+            where, names
+        )
+        hint = f" (did you mean {similar[0]!r}?)" if similar else ""
         raise CommandError(
             Exit.USAGE, f"{where}: no such lesson or file{hint}; see: raftdeck lesson --list"
         )
@@ -94,12 +96,14 @@ def source_of(where: str) -> bytes:
 
 
 def _assignments(table: dict[str, Any]) -> Iterator[str]:
+    """Yield a TOML line `key = value` for each item of a table."""
     for key, value in table.items():
         if value is not None:  # TOML has no null
             yield f"{key if key.isidentifier() else json.dumps(key)} = {_toml(value)}"
 
 
 def _toml(value: Any) -> str:
+    """Return a value in TOML. Texts with line breaks or backslashes become literal strings, which are easier to edit."""
     if isinstance(value, dict):
         return f"{{ {', '.join(_assignments(value))} }}"
     if isinstance(value, list | tuple):
@@ -114,7 +118,7 @@ def _toml(value: Any) -> str:
 
 
 def is_finished(lesson: Lesson, finished: Collection[str]) -> bool:
-    """Tell whether a learner who has finished these names has taken a lesson, as a whole or part by part."""
+    """Tell whether a lesson is done, as a whole or part by part. `finished` has the names of completed lessons and parts."""
     parts = [part.name for part in lesson.parts]
     return lesson.name in finished or (bool(parts) and all(name in finished for name in parts))
 

@@ -43,7 +43,8 @@ class Room(Learner):
     @override
     def predict(self, step: Step) -> None:
         """Show the question, and let the room discuss it."""
-        self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
+        question = step.ask if step.number else f"{step.ask}\n\n  {choices(step)}"
+        self.say(question, "question")
         self.pause()
 
     @override
@@ -53,14 +54,14 @@ class Room(Learner):
 
     @override
     def pause(self, hint: str = "n: next") -> None:
-        """Wait for a key that goes on. Raises `LeftError`."""
+        """Wait for a key that means "next". Raises `LeftError` if the presenter quits."""
         super().pause()
         with contextlib.suppress(termios.error):  # then the read below ends the lesson
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an early key must not skip a result
         self.progress(f"q: quit · {hint}")
         try:
             while not (key := os.read(sys.stdin.fileno(), 64)).startswith(_NEXT):
-                if key[:1] in (b"", b"q", b"\x04"):
+                if key[:1] in (b"", b"q", b"\x04"):  # end of input, q, or Ctrl-D
                     raise LeftError
         finally:
             self.progress("")

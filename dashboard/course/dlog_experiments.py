@@ -31,48 +31,56 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
         raise UsageError(
             "disks needs a load of records; begin with: tune --load on --load-type records"
         )
-    attempts = 0
-    while True:
+    for _ in range(ATTEMPTS):
         start = lab.wait_for(lambda frame: bool(sequencers(frame)))
         first = _after(lab, start, SETTLE_MS, knobs.writers)
         last = _after(lab, first, SPAN_MS, BATCHES_MIN * knobs.writers)
         if _terms(start) == _terms(last):
             break
-        if (attempts := attempts + 1) == ATTEMPTS:
-            yield "the sequencers keep changing, so these results may mislead"
-            break
-    grown, leads = _written(last) - _written(first), sequencers(last)
-    busy = sorted(node for node in grown if grown[node] >= knobs.value_bytes)  # a seal writes less
-    idle = [part.node for part in last.nodes if part.node not in busy]
+    else:
+        yield "the sequencers keep changing, so these results may mislead"
+    new_bytes, partitions_by_sequencer = _written(last) - _written(first), sequencers(last)
+    busy = sorted(
+        node for node in new_bytes if new_bytes[node] >= knobs.value_bytes
+    )  # a seal writes less
+    idle = [node_frame.node for node_frame in last.nodes if node_frame.node not in busy]
     seconds = (last.unix_ms - first.unix_ms) / 1000
-    rates = tuple((part.node, grown[part.node] / seconds) for part in last.nodes)
+    rates = tuple(
+        (node_frame.node, new_bytes[node_frame.node] / seconds) for node_frame in last.nodes
+    )
     lab.measured.append(Measured(last.unix_ms, last.unix_ms, None, (), disks=rates))
     names = last.names.join
-    yield f"open partitions: {leads.total()} · sequencers: {names(sorted(filter(None, leads)), ' ')}"
-    works = "is idle" if leads.keys().isdisjoint(busy) else "writes"
-    whose = f" · the sequencer's disk {works}" if len(leads) == 1 else ""
-    yield f"busy disks: {len(busy)} ({names(busy, ' ')}) · idle: {names(idle, ' ') or 'none'}{whose}"
+    yield f"open partitions: {partitions_by_sequencer.total()} · sequencers: {names(sorted(filter(None, partitions_by_sequencer)), ' ')}"
+    disk_state = "is idle" if partitions_by_sequencer.keys().isdisjoint(busy) else "writes"
+    sequencer_remark = (
+        f" · the sequencer's disk {disk_state}" if len(partitions_by_sequencer) == 1 else ""
+    )
+    yield f"busy disks: {len(busy)} ({names(busy, ' ')}) · idle: {names(idle, ' ') or 'none'}{sequencer_remark}"
 
 
 def _after(lab: Lab, start: ClusterFrame, time_ms: int, records: int) -> ClusterFrame:
-    """Return a frame of all nodes after some time, and after further records."""
+    """Wait until `time_ms` have passed and `records` more are acknowledged. Return a frame in which all nodes report."""
     goal = (start.load.acked if start.load else 0) + records
 
     def is_due(frame: ClusterFrame) -> bool:
-        is_whole = len(dlog.reports(frame)) == len(frame.nodes)
+        has_all_nodes = len(dlog.reports(frame)) == len(frame.nodes)
         has_written = frame.load is not None and frame.load.acked >= goal
-        return is_whole and has_written and frame.unix_ms >= start.unix_ms + time_ms
+        return has_all_nodes and has_written and frame.unix_ms >= start.unix_ms + time_ms
 
     return lab.wait_for(is_due)
 
 
 def _terms(frame: ClusterFrame) -> set[tuple[int, int, int]]:
-    own = (row for row in dlog.partitions(frame) if row.log == LOG and row.phase != "ended")
-    return {(row.id, row.term, row.sequencer) for row in own}
+    """Return the id, term and sequencer of each open partition of the load's log."""
+    open_partitions = (
+        row for row in dlog.partitions(frame) if row.log == LOG and row.phase != "ended"
+    )
+    return {(row.id, row.term, row.sequencer) for row in open_partitions}
 
 
 def _written(frame: ClusterFrame) -> Counter[int]:
-    return Counter({node: x.written_bytes for node, x in dlog.reports(frame).items()})
+    """Return the bytes that each node has written for the distributed log."""
+    return Counter({node: report.written_bytes for node, report in dlog.reports(frame).items()})
 
 
 EXPERIMENTS: Final = (disks,)

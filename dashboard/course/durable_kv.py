@@ -130,12 +130,12 @@ class DurableKV:
         """Log the whole dictionary again, and trim the old records."""
         with self._lock:
             self._wal.flush()
-            self._see()
-            before = self._wal.last_index
+            self._apply_durable()
+            last_old_index = self._wal.last_index
             records = (_encode(PUT, key, value) for key, value in self._items.items())
-            while part := list(islice(records, BATCH_ENTRIES_MAX)):
-                self._wal.append_many(part)
-            self._wal.trim(before)
+            while batch := list(islice(records, BATCH_ENTRIES_MAX)):
+                self._wal.append_many(batch)
+            self._wal.trim(last_old_index)
             self._logged_bytes = self._bytes
 
     def close(self) -> None:
@@ -145,18 +145,19 @@ class DurableKV:
     # ---- inside ----------------------------------------------------------------------------
 
     def _write(self, operations: Sequence[Operation]) -> None:
+        """Log the operations, wait until they are durable, and make them visible."""
         records = [_encode(*operation) for operation in operations]
         with self._lock:
             pending = self._wal.submit(records)
             self._pending.append((pending, records))
         pending.wait()  # without the lock, so that other writers can join the next sync
         with self._lock:
-            self._see()
-            due = self._logged_bytes > max(LOG_BYTES_MIN, SLACK * self._bytes)
-        if due:
+            self._apply_durable()
+            needs_compaction = self._logged_bytes > max(LOG_BYTES_MIN, SLACK * self._bytes)
+        if needs_compaction:
             self.compact()
 
-    def _see(self) -> None:
+    def _apply_durable(self) -> None:
         """Apply the operations that became durable. The caller holds the lock."""
         while self._pending and self._pending[0][0].done:
             pending, records = self._pending.popleft()
@@ -168,19 +169,21 @@ class DurableKV:
                 self._apply(record)
 
     def _apply(self, record: bytes) -> None:
+        """Apply one record to the dictionary, and update the sizes that decide on compaction."""
         op, key_len = _HEAD.unpack_from(record)
-        start = _HEAD.size + key_len
-        key, value = record[_HEAD.size : start], record[start:]
+        value_start = _HEAD.size + key_len
+        key, value = record[_HEAD.size : value_start], record[value_start:]
         self._logged_bytes += len(record)
-        before = self._items.pop(key, None)
-        if before is not None:
-            self._bytes -= len(key) + len(before)
+        old_value = self._items.pop(key, None)
+        if old_value is not None:
+            self._bytes -= len(key) + len(old_value)
         if op == PUT:
             self._items[key] = value
             self._bytes += len(key) + len(value)
 
 
 def _encode(op: int, key: bytes, value: bytes) -> bytes:
+    """Return an operation as a record, in the format at the top of this file."""
     key, value = as_bytes("key", key), as_bytes("value", value)
     return _HEAD.pack(op, len(key)) + key + value
 
@@ -224,16 +227,16 @@ def get_command(directory: str, key: str) -> None:
 def write_command(directory: str, *, unsafe: bool) -> None:
     """Write keys until the process is killed. Print the number of each acknowledged key."""
     store = DurableKV(OsFilesystem(), directory)
-    kept: list[tuple[bytes, bytes]] = []
+    unlogged: list[tuple[bytes, bytes]] = []
     number = len(store)
     while True:
         number += 1
         key, value = b"key %d" % number, b"value %d" % number
         if unsafe:
-            kept.append((key, value))  # only in the memory of this process
-            if len(kept) == BATCH_ENTRIES_MAX:
-                store.put_many(dict(kept))
-                kept.clear()
+            unlogged.append((key, value))  # only in the memory of this process
+            if len(unlogged) == BATCH_ENTRIES_MAX:
+                store.put_many(dict(unlogged))
+                unlogged.clear()
         else:
             store.put(key, value)
         click.echo(number)

@@ -59,29 +59,36 @@ def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
     recorder = HistoryRecorder(history, count().__next__, "register")
 
     def ask(node: str, value: int | None, is_late: Callable[[_Message], bool]) -> str:
-        """Write a value or else read, and deliver all messages that are not late."""
+        """Send a write of `value`, or a read if it is None, and deliver all messages that are not late.
+
+        Return a line with the outcome and the value at each node.
+        """
         kind = "read" if value is None else "write"
         process = recorder.invoke(kind, "x", value)
         nodes[node].receive("c1", {"type": kind, "key": "x", "value": value, "msg_id": process})
         text = "a read" if value is None else f"a write of {value}"
         result = "has no answer yet"
-        while due := [one for one in held if not is_late(one)]:
-            held.remove(message := due[0])
+        while due := [waiting for waiting in held if not is_late(waiting)]:
+            message = due[0]
+            held.remove(message)
             if message.dest in nodes:
                 nodes[message.dest].receive(message.src, message.body)
             else:
                 recorder.ok(process, message.body.get("value", value))
                 result = f"returns {message.body['value']}" if value is None else "is acknowledged"
-        copies = (f"{name}={one.copies[json.dumps('x')]['value']}" for name, one in nodes.items())
-        return f"{f'{text} at {node} {result}':<40}{' '.join(copies)}"
+        copies = (
+            f"{name}={replica.copies[json.dumps('x')]['value']}" for name, replica in nodes.items()
+        )
+        outcome = f"{text} at {node} {result}"
+        return f"{outcome:<40}{' '.join(copies)}"
 
-    def is_put_of_n0(one: _Message) -> bool:
-        return one.src == "n0" != one.dest and one.body["type"] == "put"
+    def is_put_of_n0(message: _Message) -> bool:
+        return message.src == "n0" and message.dest != "n0" and message.body["type"] == "put"
 
     yield ask("n0", 1, lambda _: False)
     yield ask("n0", 2, is_put_of_n0)
     yield ask("n0", None, is_put_of_n0)
-    yield ask("n1", None, lambda one: one.src == "n0")
+    yield ask("n1", None, lambda message: message.src == "n0")
     judgement = judge(read_history(history.getvalue().encode()), "register", Rules(Budget()))
     yield f"linearizable: {judgement.verdict.value}"
 
@@ -124,11 +131,12 @@ def delays_ms(run: GuestOutcome) -> list[list[float]]:
     """
     from cluster.external.maelstrom.journal import Step
 
-    learned = defaultdict[int, dict[int, int]](dict)
+    first_arrival_ns = defaultdict[int, dict[int, int]](dict)
     for step in run.journal:
         if isinstance(step, Step) and step.cause is not None:
             body = json.loads(step.cause.body)
-            for update in [body["message"]] if "message" in body else body.get("updates", ()):
-                learned[update].setdefault(step.node, step.at_ns)
-    arrivals = [sorted(by_node.values()) for by_node in learned.values()]
+            updates = [body["message"]] if "message" in body else body.get("updates", ())
+            for update in updates:
+                first_arrival_ns[update].setdefault(step.node, step.at_ns)
+    arrivals = [sorted(by_node.values()) for by_node in first_arrival_ns.values()]
     return [[(at_ns - times[0]) / MS for at_ns in times] for times in arrivals]

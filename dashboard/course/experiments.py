@@ -53,18 +53,18 @@ def outage(lab: Lab, fault: str) -> Iterator[str]:
     """Run a command, and show how long the lab's writer had to wait."""
     lab.writer.wait(OUTAGE_S)
     frame = lab.cluster.frame()
-    before = frame.leader()
-    timeouts_s = [x.snapshot.election_timeout_ns / 1e9 for x in frame.nodes if x.snapshot]
-    patience_s = max(OUTAGE_S, OUTAGE_TIMEOUTS * max(timeouts_s, default=0))
-    lab.writer.take_longest_s()
+    old_leader = frame.leader()
+    timeouts_s = [node.snapshot.election_timeout_ns / 1e9 for node in frame.nodes if node.snapshot]
+    wait_s = max(OUTAGE_S, OUTAGE_TIMEOUTS * max(timeouts_s, default=0))
+    lab.writer.take_longest_s()  # forget the waits before the fault
     yield f"$ raftdeck {fault}"
     yield lab.must(fault).partition("\n")[0]
-    if not lab.writer.wait(patience_s):
-        yield f"writes have stopped: none was acknowledged in {patience_s:.0f} s"
+    if not lab.writer.wait(wait_s):
+        yield f"writes have stopped: none was acknowledged in {wait_s:.0f} s"
         return
     yield f"writes continue; the slowest one took {lab.writer.take_longest_s() * 1000.0:,.0f} ms"
-    after = lab.wait_for(parse_conditions("leader=1")).leader()
-    yield f"n{after} {'still leads' if after == before else 'leads now'}"
+    new_leader = lab.wait_for(parse_conditions("leader=1")).leader()
+    yield f"n{new_leader} {'still leads' if new_leader == old_leader else 'leads now'}"
 
 
 def stopped_clock(lab: Lab) -> Iterator[str]:
@@ -72,38 +72,42 @@ def stopped_clock(lab: Lab) -> Iterator[str]:
     cluster = lab.cluster
     with cluster.client() as client:
         lab.answer(client.put_nowait(b"colour", b"green", PATIENCE_S))
-        (old,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
+        (old_leader,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
         client.get(b"colour", PATIENCE_S, mode=LEASE)  # only such a read begins a lease
-        cluster.net.isolate(old, seconds=2 * PATIENCE_S)
-        yield f"the colour is green; the clock of n{old} is stopped, and n{old} is cut off"
+        cluster.net.isolate(old_leader, seconds=2 * PATIENCE_S)
+        yield f"the colour is green; the clock of n{old_leader} is stopped, and n{old_leader} is cut off"
         lab.answer(client.put_nowait(b"colour", b"yellow", PATIENCE_S))
         yield "a new leader has acknowledged: the colour is yellow"
         for name, mode in (("by its lease", LEASE), ("after asking a majority", LINEARIZABLE)):
             try:
-                item = client.get(b"colour", 1, mode=mode, node=NodeId(old)).item
-                yield f"n{old} answers {name}: {item.value.decode() if item else '–'}"
+                item = client.get(b"colour", 1, mode=mode, node=NodeId(old_leader)).item
+                yield f"n{old_leader} answers {name}: {item.value.decode() if item else '–'}"
             except ClientError:
-                yield f"n{old} answers {name}: nothing"
+                yield f"n{old_leader} answers {name}: nothing"
 
 
 def elections(lab: Lab, rounds: Annotated[int, Meta(ge=1, le=100)]) -> Iterator[str]:
     """Freeze the leader again and again. Count the terms in which nobody won."""
-    failed, times = zip(*(_election(lab) for _ in range(rounds)), strict=True)
-    yield "terms without a winner, for each election: " + " ".join(map(str, failed))
-    yield f"{sum(map(bool, failed))} of {rounds} elections had a split vote"
+    results = [_election(lab) for _ in range(rounds)]
+    failed_terms = [terms for terms, _ in results]
+    times = [seconds for _, seconds in results]
+    yield "terms without a winner, for each election: " + " ".join(map(str, failed_terms))
+    split_votes = sum(terms > 0 for terms in failed_terms)
+    yield f"{split_votes} of {rounds} elections had a split vote"
     yield f"without a leader: median {statistics.median(times):.2f} s, longest {max(times):.2f} s"
 
 
 def _election(lab: Lab) -> tuple[int, float]:
     """Cause one election. Return the number of terms without a winner, and its seconds."""
     cluster = lab.cluster
-    old, term = _leadership(lab.wait_for(parse_conditions("leader=1,healthy=all")))
-    cluster.node.pause(old, seconds=2 * PATIENCE_S)
+    old_leader, old_term = _leadership(lab.wait_for(parse_conditions("leader=1,healthy=all")))
+    cluster.node.pause(old_leader, seconds=2 * PATIENCE_S)
     began = time.monotonic()
-    frame = lab.wait_for(lambda now: now.leader() not in (None, old))
+    frame = lab.wait_for(lambda now: now.leader() not in (None, old_leader))
     seconds = time.monotonic() - began
-    cluster.node.resume(old)
-    return _leadership(frame)[1] - term - 1, seconds
+    cluster.node.resume(old_leader)
+    _, new_term = _leadership(frame)
+    return new_term - old_term - 1, seconds
 
 
 def _leadership(frame: ClusterFrame) -> tuple[int, int]:
@@ -121,16 +125,16 @@ def disk_failures(
     life_years: Annotated[float, Meta(ge=0.1, le=1_000)],
 ) -> Iterator[str]:
     """Draw a random life for each disk, replace those that fail, and count the failures of a year."""
-    draws, per_hour = random.Random(), 1 / (life_years * HOURS_PER_YEAR)
-    ends = sorted(draws.expovariate(per_hour) for _ in range(disks))
+    rng, failures_per_hour = random.Random(), 1 / (life_years * HOURS_PER_YEAR)
+    failure_times_h = sorted(rng.expovariate(failures_per_hour) for _ in range(disks))
     failures = 0
-    while ends[0] < HOURS_PER_YEAR:
-        heapq.heapreplace(ends, ends[0] + draws.expovariate(per_hour))
+    while failure_times_h[0] < HOURS_PER_YEAR:
+        heapq.heapreplace(failure_times_h, failure_times_h[0] + rng.expovariate(failures_per_hour))
         failures += 1
     yield f"one simulated year: {failures:,} of {disks:,} disks failed and were replaced"
     if failures:
         yield f"simulated: a failure every {HOURS_PER_YEAR / failures:,.1f} hours"
-    yield f"Little's law: W / L = {1 / per_hour:,.0f} hours / {disks:,} = {1 / per_hour / disks:,.1f} hours"
+    yield f"Little's law: W / L = {1 / failures_per_hour:,.0f} hours / {disks:,} = {1 / failures_per_hour / disks:,.1f} hours"
 
 
 def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host") -> Iterator[str]:
@@ -142,6 +146,7 @@ def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host"
 
 
 def _paper_on_host(lab: Lab) -> Iterator[str]:
+    """Run the paper's bench on this machine's disk, and yield a table of independent logs beside Raft."""
     line = "bench smr-vs-wal --nodes 3,5 --rounds 3 --seconds 0.2"
     yield f"$ raftdeck {line}"
     rows = [
@@ -154,25 +159,27 @@ def _paper_on_host(lab: Lab) -> Iterator[str]:
         logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
         size = f"{row['value_bytes']:,} B"
         yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.3f}  {grouped:>12,.1f}"
-    large = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
-    logs, grouped = large["logs"]["mb_per_s"], large["grouped"]["mb_per_s"]
+    largest = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
+    logs, grouped = largest["logs"]["mb_per_s"], largest["grouped"]["mb_per_s"]
     yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
-    yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * large['nodes']:,.0f} MB/s from Raft"
+    yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * largest['nodes']:,.0f} MB/s from Raft"
 
 
 def _paper_emulated(lab: Lab) -> Iterator[str]:
+    """Run the paper's bench on emulated machines, and yield a table for saturated NICs and saturated disks."""
     line = "bench smr-vs-wal --emulated --quick"
     yield f"$ raftdeck {line}"
     rows = json.loads(lab.must(f"{line} --json", also=Exit.UNKNOWN))["rows"]
     rows = [row for row in rows if row["section"] != "fitted"]
     kb_per_s = {
-        (x["section"], x["nodes"], x["system"]): 1e3 * (x["mb_per_s"] or max(x["late_rounds"]))
-        for x in rows
+        (row["section"], row["nodes"], row["system"]): 1e3
+        * (row["mb_per_s"] or max(row["late_rounds"]))
+        for row in rows
     }
     yield "kB/s, emulated        logs, added up    Raft"
-    for limit, nodes in product(("cards", "disks"), (3, 5)):
-        logs, raft = kb_per_s[limit, nodes, "WAL"], kb_per_s[limit, nodes, "SMR"]
-        label = f"busy {'NICs' if limit == 'cards' else limit}, {nodes} nodes"
+    for bottleneck, nodes in product(("cards", "disks"), (3, 5)):
+        logs, raft = kb_per_s[bottleneck, nodes, "WAL"], kb_per_s[bottleneck, nodes, "SMR"]
+        label = f"busy {'NICs' if bottleneck == 'cards' else bottleneck}, {nodes} nodes"
         yield f"{label:<22}{logs:>14,.0f}  {raft:>6,.0f}"
     factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
     yield f"last row: the logs are {factor:.1f} times as fast as Raft"
@@ -186,29 +193,29 @@ def ids(
     back_ms: Annotated[int, Meta(ge=0, le=1_000)],
 ) -> Iterator[str]:
     """Make 4,096 ids in each of 10 ms. Restart with a clock that is behind, and do that again."""
-    place, made, now_ms = lab.place(), list[int](), cluster_time.unix_ms()
-    for _ in range(2):
-        with closing(SparseCounter(place)) as counter:
+    directory, issued, now_ms = lab.place(), list[int](), cluster_time.unix_ms()
+    for _ in range(2):  # before and after the restart
+        with closing(SparseCounter(directory)) as counter:
             snowflake = Snowflake(1, counter, lambda: now_ms)  # noqa: B023  # it must see the clock move
             for _ in range(10):
                 now_ms += 1
-                made += (
-                    document_id(1, counter, now_ms)
-                    if generator == "document"
-                    else snowflake.take().start
-                    for _ in range(4_096)
-                )
+                for _ in range(4_096):
+                    if generator == "document":
+                        issued.append(document_id(1, counter, now_ms))
+                    else:
+                        issued.append(snowflake.take().start)
         now_ms -= back_ms
-    twice = sum(count > 1 for count in Counter(made).values())
-    falls = sum(later < earlier for earlier, later in pairwise(made))
-    yield f"{len(made):,} ids were made, and {twice:,} of them twice"
-    yield f"ids that are smaller than the one before: {falls:,}"
+    duplicates = sum(count > 1 for count in Counter(issued).values())
+    decreases = sum(later < earlier for earlier, later in pairwise(issued))
+    yield f"{len(issued):,} ids were made, and {duplicates:,} of them twice"
+    yield f"ids that are smaller than the one before: {decreases:,}"
 
 
 def copy_source(lab: Lab) -> Iterator[str]:
     """Copy raftdeck into the lab. All later commands of the lesson run this copy."""
     for package in PACKAGES:
         shutil.copytree(ROOT / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
+    # Installed from a wheel, the packages lie inside one parent package, which a link provides.
     if PREFIX and not (link := lab.directory / SOURCE_PATH / ROOT.name).exists():
         for path in ROOT.glob("*.py"):
             shutil.copy(path, lab.directory / SOURCE)
@@ -275,12 +282,13 @@ _OTHERS: Final[tuple[Experiment, ...]] = (
     spread,
 )
 EXPERIMENTS: Final[Mapping[str, Experiment]] = {
-    one.__name__: one for one in (*log_experiments.EXPERIMENTS, *_WITH_CLUSTER, *_OTHERS)
+    experiment.__name__: experiment
+    for experiment in (*log_experiments.EXPERIMENTS, *_WITH_CLUSTER, *_OTHERS)
 }
 
 
 def check_call(name: str, using: Mapping[str, Any], *, has_cluster: bool) -> None:
-    """Check `show` and `using` of a step. Raises ValueError."""
+    """Check that a step's `show` names an experiment, and that `using` fits its parameters. Raises ValueError."""
     experiment = EXPERIMENTS.get(name)
     if experiment is None:
         raise ValueError(f"show: choose from: {', '.join(EXPERIMENTS)}")

@@ -35,14 +35,7 @@ def tune(lab: Lab, knobs: str) -> Iterator[str]:
     after = _measure(lab, SETTLE_MS)
     frame = lab.cluster.frame()
     lab.measured.append(Measured(from_ms, frame.unix_ms, before, after))
-    shown = (*OF_READS, 0, 1) if reading_load(frame) else range(OF_READS[0])
-    words = [
-        f"{figure.short} {figure.show(before[at]) + ' → ' if before else ''}{figure.show(after[at])}"
-        for at in shown
-        if (figure := ALL_FIGURES[at]).short != "p99"
-        and (figure is not SPACE or "--engine" in knobs)
-        and not (figure.short == "per fsync" and frame.knobs and frame.knobs.writes_records)
-    ]
+    words = list(_changes(frame, knobs, before, after))
     yield from (" · ".join(words[:3]), " · ".join(words[3:]))
     if reading_load(frame) and (load := _with_enough_reads(lab, frame.unix_ms).load):
         yield f"stale answers: {load.stale:,} of {load.reads:,}"
@@ -51,8 +44,28 @@ def tune(lab: Lab, knobs: str) -> Iterator[str]:
     yield from disturbance(frame)
 
 
+def _changes(
+    frame: ClusterFrame, knobs: str, before: Reading | None, after: Reading
+) -> Iterator[str]:
+    """Yield "name before → after" for each metric that matters for this load and these knobs."""
+    # These are indexes into `ALL_FIGURES`, which has the metrics of writes before those of reads.
+    indexes = (*OF_READS, 0, 1) if reading_load(frame) else range(OF_READS[0])
+    writes_records = frame.knobs and frame.knobs.writes_records
+    for index in indexes:
+        metric = ALL_FIGURES[index]
+        if metric.short == "p99" or (metric.short == "per fsync" and writes_records):
+            continue
+        if metric is SPACE and "--engine" not in knobs:
+            continue
+        old_value = f"{metric.show(before[index])} → " if before else ""
+        yield f"{metric.short} {old_value}{metric.show(after[index])}"
+
+
 def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
-    """On a slow machine, a few seconds have too few reads to show that some are stale."""
+    """With stale reads on, wait until one has returned an old value, but at most `STALE_WAIT_MS`.
+
+    On a slow machine, a few seconds have too few reads to show one.
+    """
 
     def is_enough(frame: ClusterFrame) -> bool:
         if not (frame.load and frame.knobs and frame.knobs.read_mode == "stale"):
@@ -63,7 +76,7 @@ def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
 
 
 def disturbance(frame: ClusterFrame) -> Iterator[str]:
-    """Warn if other programs move the figures, which may then contradict the lesson's explanation."""
+    """Yield a warning if this machine is too busy for reliable measurements."""
     if frame.emulation and frame.emulation.host_problem:
         yield HOSTS_FIGURES
     elif frame.machine and frame.machine.is_disturbed:
@@ -87,16 +100,19 @@ def power_cut(lab: Lab) -> Iterator[str]:
 
 def absence(lab: Lab, writes: int) -> Iterator[str]:
     """Kill a follower, start it again when it has missed so many writes of the load, and show how it catches up."""
-    frame = lab.wait_for(lambda x: x.leader() is not None)
+    frame = lab.wait_for(lambda latest: latest.leader() is not None)
     if not (followers := {*frame.voters()} - {frame.leader()}):
         raise UsageError("absence needs a follower; give the lesson's cluster three nodes")
-    name = frame.names(node := max(followers))
+    node = max(followers)
+    name = frame.names(node)
     yield f"$ raftdeck node kill {name}"
     lab.must(f"node kill {name}")
     frame = lab.cluster.frame()
     goal = writes + _acked(frame)
     # A leader takes a voter for absent after two quorum checks, each of the longest timeout.
-    timeouts = (x.snapshot.election_timeout_max_ns // 10**6 for x in frame.nodes if x.snapshot)
+    timeouts = (
+        peer.snapshot.election_timeout_max_ns // 10**6 for peer in frame.nodes if peer.snapshot
+    )
     end_ms = frame.unix_ms + 2.5 * max([STRETCHED_MS_MAX, *timeouts])
     lab.cluster.tune(load=True)
     yield f"the load makes {writes:,} writes without {name} …"
@@ -107,18 +123,25 @@ def absence(lab: Lab, writes: int) -> Iterator[str]:
     since_ms = lab.cluster.frame().unix_ms
     lab.must(f"node start {name}")
 
-    def returns(frame: ClusterFrame) -> list[str]:
-        recent = (x for x in frame.events if x.unix_ms >= since_ms)
-        return [f"{x.text}: {x.effect}" for x in recent if (x.kind, x.node) == (CAUGHT_UP, node)]
+    def catch_up_lines(frame: ClusterFrame) -> list[str]:
+        recent = (event for event in frame.events if event.unix_ms >= since_ms)
+        return [
+            f"{event.text}: {event.effect}"
+            for event in recent
+            if (event.kind, event.node) == (CAUGHT_UP, node)
+        ]
 
-    yield returns(lab.wait_for(lambda x: bool(returns(x))))[0]
+    frame = lab.wait_for(lambda latest: bool(catch_up_lines(latest)))
+    yield catch_up_lines(frame)[0]
 
 
 def _acked(frame: ClusterFrame) -> int:
+    """Return how many of the load's writes were acknowledged."""
     return frame.load.acked if frame.load else 0
 
 
 def _with_more_writes(lab: Lab, earlier: ClusterFrame) -> ClusterFrame:
+    """Wait for a frame with more acknowledged writes than the earlier one."""
     return lab.wait_for(lambda frame: _acked(frame) > _acked(earlier))
 
 
@@ -127,12 +150,13 @@ def _has_load(frame: ClusterFrame) -> bool:
 
 
 def _is_steady(frame: ClusterFrame) -> bool:
+    """Tell whether the load gets answers, and is not busy checking for lost writes."""
     load = frame.load
     return load is not None and load.writes_per_s + load.reads_per_s > 0 and not load.is_auditing
 
 
 def _measure(lab: Lab, settle_ms: int) -> Reading:
-    """Watch the frames until the figures have settled. Under load, also wait until writes succeed."""
+    """Wait `settle_ms`, and return the metrics of the next `SPAN_MS`. Under load, also wait until requests succeed."""
     history = History()
     start_ms = lab.wait_for(lambda frame: not _has_load(frame) or _is_steady(frame)).unix_ms
 
@@ -140,10 +164,12 @@ def _measure(lab: Lab, settle_ms: int) -> Reading:
         history.add(frame)
         if frame.unix_ms < start_ms + settle_ms + SPAN_MS:
             return False
-        now = reading(history, frame.unix_ms)
-        return not _has_load(frame) or bool(now[OF_READS[0] if reading_load(frame) else 0])
+        metrics = reading(history, frame.unix_ms)
+        throughput = metrics[OF_READS[0] if reading_load(frame) else 0]
+        return not _has_load(frame) or bool(throughput)
 
-    return reading(history, lab.wait_for(is_measured).unix_ms, start_ms + settle_ms)
+    end_ms = lab.wait_for(is_measured).unix_ms
+    return reading(history, end_ms, start_ms + settle_ms)
 
 
 EXPERIMENTS: Final = (tune, power_cut, absence)

@@ -101,18 +101,23 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     client_region: str = ""
 
     def __post_init__(self) -> None:
-        low = self.election_ms_min or self.election_ms or USUAL_TIMERS.election_ms_min
-        high = USUAL_TIMERS.election_ms_max
-        if self.election_ms or low > high:
-            high = min(2 * low, TIMER_MS_MAX)
-        force_setattr(self, "election_ms_min", low)
-        force_setattr(self, "election_ms_max", self.election_ms_max or high)
+        """Fill in the bounds of the election timeout that the lesson does not give."""
+        timeout_min_ms = self.election_ms_min or self.election_ms or USUAL_TIMERS.election_ms_min
+        timeout_max_ms = USUAL_TIMERS.election_ms_max
+        if self.election_ms or timeout_min_ms > timeout_max_ms:
+            timeout_max_ms = min(2 * timeout_min_ms, TIMER_MS_MAX)
+        force_setattr(self, "election_ms_min", timeout_min_ms)
+        force_setattr(self, "election_ms_max", self.election_ms_max or timeout_max_ms)
 
     def spec(self, name: str, data_dir: Path) -> ClusterSpec:
         """Return the cluster. Raises `CommandError` (usage) if the keys do not fit together."""
-        keys = {key: x for key, x in asdict(self).items() if key != "writer" and x is not None}
-        keys["engine"] = as_choice(self.engine, ENGINES)
-        shape = ScenarioCluster(**keys)
+        fields = {
+            key: value
+            for key, value in asdict(self).items()
+            if key != "writer" and value is not None
+        }
+        fields["engine"] = as_choice(self.engine, ENGINES)
+        shape = ScenarioCluster(**fields)
         shape.check("the lesson")
         settings = shape.settings()
         if self.election_ms is None and self.election_ms_min > USUAL_TIMERS.heartbeat_ms:
@@ -160,7 +165,7 @@ class Lab(Closing):
         self._places = 0
         self._child: subprocess.Popen[str] | None = None
         self._is_interrupted = False
-        self._given = set(directory.iterdir())
+        self._initial_files = set(directory.iterdir())
         self.measured: list[Measured] = []
         """The figures that experiments with knobs have printed."""
         with contextlib.ExitStack() as opening:
@@ -171,10 +176,11 @@ class Lab(Closing):
             self._open = opening.pop_all()
 
     def _start(self, shape: LessonCluster, *, hurried: bool) -> None:
+        """Launch the cluster, and connect the lab's client. A `hurried` cluster begins without slow motion."""
         self.shape, self.is_hurried = shape, hurried and shape.slow
         spec = shape.spec(self.name, self.directory / CLUSTER)
         spec = replace(spec, slow=shape.slow and not hurried)
-        self._running.callback(lambda: self.is_used and self._keep(spec.data_dir))
+        self._running.callback(self._keep_if_used, spec.data_dir)
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
         self._running.enter_context(self.cluster.as_step(STEP))
         self.cluster.wait_ready(PATIENCE_S)
@@ -186,14 +192,20 @@ class Lab(Closing):
         elif not shape.hold:  # opens the session, so that a later write is one entry
             self.answer(self.client.put_nowait(b"lesson", b"on", PATIENCE_S))
 
-    def begin_with(self, shape: LessonCluster | None, *, hurried: bool = False) -> None:
-        """Have an empty cluster, and no files of the lesson. Raises `CommandError`.
+    def _keep_if_used(self, data_dir: Path) -> None:
+        if self.is_used:
+            self._keep(data_dir)
 
-        If the cluster is `hurried`, it begins without its slow motion.
+    def begin_with(self, shape: LessonCluster | None, *, hurried: bool = False) -> None:
+        """Reset the lab to an empty cluster of this shape, without files of earlier steps. Raises `CommandError`.
+
+        A fitting cluster that is still unused stays. A `hurried` cluster begins without slow motion.
         """
-        is_right = shape == self.shape and self.is_hurried == bool(hurried and shape and shape.slow)
-        if self.is_used or self.is_disturbed or not is_right:
-            self._replace(shape, set(self.directory.iterdir()) - self._given, hurried=hurried)
+        needs_hurry = hurried and shape is not None and shape.slow
+        has_right_cluster = shape == self.shape and self.is_hurried == needs_hurry
+        if self.is_used or self.is_disturbed or not has_right_cluster:
+            lesson_files = set(self.directory.iterdir()) - self._initial_files
+            self._replace(shape, lesson_files, hurried=hurried)
         self.is_used = True
 
     def start_again(self, shape: LessonCluster) -> None:
@@ -201,6 +213,7 @@ class Lab(Closing):
         self._replace(shape, {self.directory / CLUSTER}, hurried=False)
 
     def _replace(self, shape: LessonCluster | None, paths: set[Path], *, hurried: bool) -> None:
+        """Stop all clusters, remove these paths, and start a new cluster if there is a `shape`."""
         self._running.close()
         self._end_clusters()
         for path in paths:
@@ -224,14 +237,20 @@ class Lab(Closing):
 
     @contextlib.contextmanager
     def left_alone(self) -> Iterator[None]:
-        """Notice whether a command or a signal from outside changes the cluster during a `with` block."""
+        """Set `is_disturbed` if a command or a signal from outside changes the cluster during the `with` block."""
         if self.shape is None:
             yield
             return
         before = self._marks()
         yield
         after = self._marks()
-        if before is None or after is None or after[0] != before[0] or not after[1] >= before[1]:
+        if before is None or after is None:
+            self.is_disturbed = True
+            return
+        supervisor_before, running_before = before
+        supervisor_after, running_after = after
+        has_lost_nodes = bool(running_before - running_after)
+        if supervisor_after != supervisor_before or has_lost_nodes:
             self.is_disturbed = True
 
     def _marks(self) -> tuple[tuple[int, int], set[int]] | None:
@@ -307,7 +326,7 @@ class Lab(Closing):
         return future.result()
 
     def plays(self, line: CommandLine) -> bool:
-        """Tell whether a command is for `stage`, and not for the real `raftdeck`."""
+        """Tell whether a command needs the scenario player (`stage`), instead of a `raftdeck` process."""
         return self.shape is not None and self.stage.plays(line)
 
     def run(self, line: str) -> Generator[str, None, int]:
@@ -321,11 +340,13 @@ class Lab(Closing):
     def must(self, line: str, *, also: int = 0) -> str:
         """Run a command that must succeed or exit with `also`, and return its output. Raises `CommandError`."""
         if self.plays(parsed := CommandLine.parse(line)):
-            return "\n".join([*self.stage.lines(Step(do=parsed.shared))][1:])
+            lines = list(self.stage.lines(Step(do=parsed.shared)))
+            return "\n".join(lines[1:])  # the first line repeats the command
         with self._started(line, subprocess.PIPE, errors=subprocess.PIPE) as child:
             output, errors = child.communicate()
         if child.returncode not in (0, also):
-            raise failure(line, child.returncode, errors.strip().rpartition("\n")[2])
+            last_error_line = errors.strip().rpartition("\n")[2]
+            raise failure(line, child.returncode, last_error_line)
         return output
 
     def hand_over(self, line: str, say: Callable[[str], object] = lambda _: None) -> int:
@@ -334,33 +355,37 @@ class Lab(Closing):
         `say` is told of each path that means a file of the lab. Ctrl-C ends only this command.
         """
         words = _words(line, Path(), self.directory)
-        own = {word: path for word in words if (path := self._own_file(word))}
-        for word in own:
+        lab_files = {word: path for word in words if (path := self._lab_file(word))}
+        for word in lab_files:
             say(f"{word} is a file of the lesson, which removes it at its end")
-        with self._process(
-            [str(own.get(word, word)) for word in words], Path(), None, None
-        ) as child:
+        arguments = [str(lab_files.get(word, word)) for word in words]
+        with self._process(arguments, Path(), output=None, errors=None) as child:
             while child.returncode is None:
                 with contextlib.suppress(KeyboardInterrupt):  # the child got it too
                     child.wait()
         return child.returncode
 
-    def _own_file(self, word: str) -> Path | None:
+    def _lab_file(self, word: str) -> Path | None:
         """Return the lab's file for a relative path that the learner's directory lacks."""
-        is_path = ("/" in word or "." in word) and not os.path.isabs(word) and ".." not in word
-        is_ours = is_path and not os.path.exists(word) and os.path.exists(self.directory / word)
-        return self.directory / word if is_ours else None
+        is_relative_path = (
+            ("/" in word or "." in word) and not os.path.isabs(word) and ".." not in word
+        )
+        is_only_in_lab = (
+            is_relative_path and not os.path.exists(word) and os.path.exists(self.directory / word)
+        )
+        return self.directory / word if is_only_in_lab else None
 
     def _started(
         self, line: str, output: int, errors: int = subprocess.STDOUT
     ) -> contextlib.AbstractContextManager[subprocess.Popen[str]]:
+        """Start a lesson's command in the lab's directory, with its output captured."""
         return self._process(_words(line, self.directory), self.directory, output, errors)
 
     @contextlib.contextmanager
     def _process(
         self, words: list[str], directory: Path, output: int | None, errors: int | None
     ) -> Iterator[subprocess.Popen[str]]:
-        """Start a command. By default it means this lab's cluster, and a bench writes into this lab."""
+        """Run `raftdeck` for the duration of a `with` block. Its environment points it at the lab's cluster and directory."""
         environment = module_environment([self.directory / SOURCE_PATH]) | {
             "RAFTDECK_CLUSTER": self.name,
             "RAFTDECK_NAME": self.name,
@@ -389,27 +414,35 @@ class Lab(Closing):
 
 
 def _words(line: str, *directories: Path) -> list[str]:
-    """Split a command. A `*` matches the files of the first directory that has any. Raises ValueError."""
-
-    def matching(pattern: str) -> list[str]:
-        found = (sorted(glob.glob(pattern, root_dir=directory)) for directory in directories)
-        return next(filter(None, found), [pattern])
-
-    words = shlex.split(line.removeprefix("raftdeck "))
-    return [found for word in words for found in (matching(word) if "*" in word else [word])]
+    """Split a command as a shell does, and expand each word with a `*`. Raises ValueError."""
+    words: list[str] = []
+    for word in shlex.split(line.removeprefix("raftdeck ")):
+        words += _expand(word, directories) if "*" in word else [word]
+    return words
 
 
-def failure(line: str, code: int, said: str = "") -> CommandError:
+def _expand(pattern: str, directories: tuple[Path, ...]) -> list[str]:
+    """Return the matching files of the first directory that has any, or else the pattern itself."""
+    for directory in directories:
+        if files := sorted(glob.glob(pattern, root_dir=directory)):
+            return files
+    return [pattern]
+
+
+def failure(line: str, code: int, last_output: str = "") -> CommandError:
     """Return the error for a command that had to succeed."""
     exit_code = Exit(code) if code in list(Exit) else Exit.FAILED
-    why = f": {said.removeprefix('Error: ')}" if said else ""
+    why = f": {last_output.removeprefix('Error: ')}" if last_output else ""
     return CommandError(exit_code, f"`raftdeck {line}` ended with exit code {code}{why}")
 
 
 def _end(child: subprocess.Popen[str]) -> None:
-    """Let a command that still runs clean up. After a Ctrl-C it does so already."""
-    for number, seconds in ((0, 1.0), (signal.SIGTERM, PATIENCE_S), (signal.SIGKILL, None)):
-        child.send_signal(number)
+    """Wait a second for a command to end, then send SIGTERM, and at last SIGKILL.
+
+    The first wait, with the null signal, lets a command finish the cleanup that Ctrl-C has begun.
+    """
+    for signal_number, wait_s in ((0, 1.0), (signal.SIGTERM, PATIENCE_S), (signal.SIGKILL, None)):
+        child.send_signal(signal_number)
         with contextlib.suppress(subprocess.TimeoutExpired):  # try the next signal
-            child.wait(seconds)
+            child.wait(wait_s)
             return

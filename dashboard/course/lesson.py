@@ -112,48 +112,58 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, 
 
     @cached_property
     def scripted(self) -> list[CommandLine | script.Step]:
-        """`do`, parsed, with the keys of a scenario's step. These belong to the last command. Raises `CommandError`."""
+        """The actions to play: the parsed commands of `do`. Raises `CommandError`.
+
+        The keys that a scenario's step also has, such as `when` and `expect`, apply to the last command.
+        """
         lines = [CommandLine.parse(line) for line in self.do]
         expect = parse_expectation(self.expect) if self.expect and not self.answers else None
         when = parse_moment(self.when) if self.when else None
         keys = ("name", "hint", "at", "within_s", "optional", "seed")
-        final = script.Step(expect=expect, when=when, **{key: getattr(self, key) for key in keys})
-        if final == script.Step():
+        scenario_step = script.Step(
+            expect=expect, when=when, **{key: getattr(self, key) for key in keys}
+        )
+        if scenario_step == script.Step():  # none of these keys is given
             return [*lines]
         if not lines:
-            return [final]
-        *first, last = lines
-        if self.name or self.when or self.optional or self.seed is not None or last.shared:
-            return [*first, replace(final, do=_as_step_command(last))]
-        around = (script.Step(at=self.at), last, replace(final, at=0))
-        return [*first, *(one for one in around if one != script.Step())]
+            return [scenario_step]
+        *earlier, last = lines
+        has_fault_keys = self.name or self.when or self.optional or self.seed is not None
+        if has_fault_keys or last.shared:
+            return [*earlier, replace(scenario_step, do=_as_step_command(last))]
+        # A scenario cannot run this command, so its delay and its expectation become steps around it.
+        around = (script.Step(at=self.at), last, replace(scenario_step, at=0))
+        return [*earlier, *(action for action in around if action != script.Step())]
 
     def played(self) -> list[tuple[CommandLine | script.Step, bool]]:
-        """Return each part of `scripted`, and whether its failure is the answer to `ask`."""
-        commands = [one for one in self.scripted if isinstance(one, CommandLine) or one.do]
-        answer = commands[-1] if commands and self.ask and not self.show else None
-        return [(one, one is answer) for one in self.scripted]
+        """Return each action of `scripted`, and whether it may fail because its exit code answers `ask`."""
+        commands = [
+            action for action in self.scripted if isinstance(action, CommandLine) or action.do
+        ]
+        answering_command = commands[-1] if commands and self.ask and not self.show else None
+        return [(action, action is answering_command) for action in self.scripted]
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""
         if self.number:
             found = re.search(self.number, output, re.MULTILINE)
             return found[1] if found and number_of(found[1] or "") is not None else None
-        fitting = (
-            choice
-            for choice, pattern in self.answers.items()
-            if re.search(pattern, output, re.MULTILINE)
-        )
-        return next(fitting, None)
+        for choice, pattern in self.answers.items():
+            if re.search(pattern, output, re.MULTILINE):
+                return choice
+        return None
 
     def unusual(self, output: str) -> str:
-        """Say that the answer in the output is not one that `then` explains; empty if it is."""
-        value = number_of(self.measured(output) or "") if self.usual else None
-        if value is None or self.usual[0] <= value <= self.usual[1]:
+        """Return a warning if the measured number is outside the range `usual`; otherwise an empty text."""
+        if not self.usual:
             return ""
         low, high = self.usual
+        value = number_of(self.measured(output) or "")
+        if value is None or low <= value <= high:
+            return ""
         span = f"at least {low:,g}" if math.isinf(high) else f"{low:,g} to {high:,g}"
-        return f"This result is unusual: the lesson expects {f'{span} {self.unit}'.rstrip()}."
+        expected = f"{span} {self.unit}".rstrip()
+        return f"This result is unusual: the lesson expects {expected}."
 
 
 class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -181,9 +191,10 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
     def alone(self, part_name: str) -> Lesson:
         """Return one part as a lesson of its own."""
-        starts = [at for at, step in enumerate(self.step) if step.part]
-        place = [part.name for part in self.parts].index(part_name)
-        part, start, end = self.parts[place], starts[place], [*starts, None][place + 1]
+        starts = [index for index, step in enumerate(self.step) if step.part]
+        ends = [*starts[1:], len(self.step)]
+        part_index = [part.name for part in self.parts].index(part_name)
+        part, start, end = self.parts[part_index], starts[part_index], ends[part_index]
         first, *others = self.step[start:end]
         shapes = [self.cluster, *(step.cluster for step in self.step[: start + 1] if step.cluster)]
         return replace(
@@ -203,23 +214,18 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
     def outline(self) -> list[str]:
         """Return the first words of each slide."""
-        texts = [
-            step.title
-            or step.say
-            or step.ask
-            or step.then
-            or " ".join((*step.do, step.show, step.expect))
-            for step in self.step
-        ]
-        texts = [
-            f"{s.part.title}. {x}" if s.part else x for s, x in zip(self.step, texts, strict=True)
-        ]
-        texts += ["What production systems do"] if self.production else []
+        texts = []
+        for step in self.step:
+            actions = " ".join((*step.do, step.show, step.expect))
+            text = step.title or step.say or step.ask or step.then or actions
+            texts.append(f"{step.part.title}. {text}" if step.part else text)
+        if self.production:
+            texts.append("What production systems do")
         texts.append("Exercise" if self.exercise else "The end")
         return [widths.shorten(unmarked(text), 72) for text in texts]
 
     def unknown_after(self, steps: int) -> frozenset[str] | None:
-        """Return the terms that only later steps introduce; None if the lesson introduces none."""
+        """Return the terms that are still unexplained after so many steps; None if the lesson introduces no terms."""
         if not any(step.introduces for step in self.step):
             return None
         return frozenset(term for step in self.step[steps:] for term in step.introduces)
@@ -243,8 +249,9 @@ def number_of(text: str) -> float | None:
     found = re.fullmatch(r"(\d{1,3}(?:,\d{3})+|\d{1,15}|(?=\.))(\.\d+)?([kM]?)", text.strip())
     if found is None:
         return None
-    factor = {"": 1, "k": 1e3, "M": 1e6}[found[3]]
-    return float(found[1].replace(",", "") + (found[2] or "")) * factor
+    whole, fraction, suffix = found.groups(default="")
+    factor = {"": 1, "k": 1e3, "M": 1e6}[suffix]
+    return float(whole.replace(",", "") + fraction) * factor
 
 
 def uses(text: str, term: str) -> bool:
@@ -263,16 +270,21 @@ def load(path: Path) -> Lesson:
     except TextError as error:  # it names the file itself
         raise CommandError(Exit.USAGE, str(error)) from None
     except (OSError, ValueError, msgspec.ValidationError) as error:
-        why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
-        why = why.replace("$.", "").replace("`", "").strip()
-        if why.endswith("required field title"):
-            why = 'the lesson has no title; make this the first line: title = "My lesson"'
-        raise CommandError(Exit.USAGE, f"{path}: {why}") from None
+        raise CommandError(Exit.USAGE, f"{path}: {_for_authors(str(error))}") from None
     return lesson.alone(path.part_name) if isinstance(path, PartPath) else lesson
 
 
+def _for_authors(message: str) -> str:
+    """Reword an error of msgspec for a lesson's author: its path `$.step[0].say` becomes "step 1 say"."""
+    message = re.sub(r"\$\.step\[(\d+)\]\.?", lambda match: f"step {int(match[1]) + 1} ", message)
+    message = message.replace("$.", "").replace("`", "").strip()
+    if message.endswith("required field title"):
+        return 'the lesson has no title; make this the first line: title = "My lesson"'
+    return message
+
+
 def _as_step_command(line: CommandLine) -> Command:
-    """Return a command that has the keys of a step beside it. Raises `CommandError` unless a scenario has it."""
+    """Return a line as a scenario's command, which keys such as `when` need. Raises `CommandError` if scenarios lack it."""
     if line.text.startswith("kv "):
         raise UsageError(
             f"{line.text!r}: only a fault can have `name`, `when`, `optional` or `seed`; remove it"
@@ -282,11 +294,17 @@ def _as_step_command(line: CommandLine) -> Command:
 
 def _needs_cluster(lesson: Lesson) -> bool:
     """Tell whether the steps act on a cluster, and do not start one themselves."""
-    lines = [x.removeprefix("raftdeck ") for step in lesson.step for x in (*step.before, *step.do)]
+    lines = [
+        command.removeprefix("raftdeck ")
+        for step in lesson.step
+        for command in (*step.before, *step.do)
+    ]
     if any(re.match(r"up\b|.* (-c|--cluster)\b", line) for line in lines):
         return False
-    is_live = any(re.match(_OF_CLUSTER, line) or CommandLine.parse(line).shared for line in lines)
-    return is_live or any(step.expect and not step.answers for step in lesson.step)
+    uses_cluster = any(
+        re.match(_OF_CLUSTER, line) or CommandLine.parse(line).shared for line in lines
+    )
+    return uses_cluster or any(step.expect and not step.answers for step in lesson.step)
 
 
 def _printable(value: Any) -> Any:
@@ -299,6 +317,7 @@ def _printable(value: Any) -> Any:
 
 
 def _check(lesson: Lesson) -> None:
+    """Raise ValueError for the first mistake in a lesson, with the number of its step."""
     if not lesson.step:
         raise ValueError('the lesson has no steps; add the two lines [[step]] and say = "A text."')
     _check_cluster(lesson.cluster)
@@ -308,12 +327,14 @@ def _check(lesson: Lesson) -> None:
         raise ValueError("only the texts of a step can have a statement in [[ ]]")
     names = set[str]()
     for number, step in enumerate(lesson.step, 1):
-        names = set() if step.part or step.cluster else names
+        if step.part or step.cluster:  # the names of earlier steps end here
+            names = set()
         try:
             _check_cluster(step.cluster)
             _check_step(step, lesson)
             _check_scripted(step, lesson, names)
-            names |= {step.name} - {""}
+            if step.name:
+                names.add(step.name)
             _check_terms(step, lesson.unknown_after(number) or frozenset())
         except (ValueError, OverflowError, re.error, CommandError) as error:
             raise ValueError(f"step {number}: {error}") from None
@@ -321,21 +342,25 @@ def _check(lesson: Lesson) -> None:
 
 
 def _check_scripted(step: Step, lesson: Lesson, names: set[str]) -> None:
-    for one in step.scripted:
-        if isinstance(one, CommandLine):
-            if one.needs_player(names):
-                check_step(script.Step(do=one.shared), names)
+    """Check a step's actions by the rules of scenarios. `names` are those of earlier steps."""
+    for action in step.scripted:
+        if isinstance(action, CommandLine):
+            if action.needs_player(names):
+                check_step(script.Step(do=action.shared), names)
             continue
         if lesson.cluster is None:
             raise ValueError("`name`, `expect` and a scenario's other keys need a table [cluster]")
-        if isinstance(one.expect, Directed | VotersChanged):
-            raise ValueError(f"expect = '{one.expect}' needs your own nodes; use it in a scenario")
-        check_step(one, names)
+        if isinstance(action.expect, Directed | VotersChanged):
+            raise ValueError(
+                f"expect = '{action.expect}' needs your own nodes; use it in a scenario"
+            )
+        check_step(action, names)
     if step.name and step.replay is not None:
         raise ValueError("`replay` would lose the `name`; remove one of them")
 
 
 def _check_cluster(shape: LessonCluster | None) -> None:
+    """Raise ValueError if the keys of a table [cluster] do not fit together."""
     try:
         if shape is not None:
             shape.spec("lesson", Path("/"))
@@ -344,6 +369,7 @@ def _check_cluster(shape: LessonCluster | None) -> None:
 
 
 def _check_parts(lesson: Lesson) -> None:
+    """Check that the parts have distinct names, and that a part with `live = false` works without a cluster."""
     names = [lesson.name]
     for part in lesson.parts:
         if part.name in names:
@@ -357,6 +383,7 @@ def _check_parts(lesson: Lesson) -> None:
 
 
 def _check_terms(step: Step, unknown: frozenset[str]) -> None:
+    """Check that a step explains the terms that it introduces, and uses none that is still `unknown`."""
     for term in step.introduces:
         if len(term.rstrip("ey")) < 2 or not uses(step.say, term):
             raise ValueError(f"`introduces` has {term!r}, so `say` must explain that word")
@@ -366,6 +393,7 @@ def _check_terms(step: Step, unknown: frozenset[str]) -> None:
 
 
 def _check_step(step: Step, lesson: Lesson) -> None:
+    """Raise an error if a step's patterns or commands are invalid, or if a key lacks another that it needs."""
     for pattern in (step.only, *step.answers.values(), *step.proof):
         re.compile(pattern)
     if not all(shlex.split(line) for line in (*step.before, *step.do, *(step.replay or ()))):
@@ -373,13 +401,13 @@ def _check_step(step: Step, lesson: Lesson) -> None:
     stated = statements(step.say + step.ask + step.then)
     if lesson.cluster is None and (stated or step.messages or step.logs):
         raise ValueError("`messages`, `logs` or a statement in [[ ]] needs a table [cluster]")
-    if step.cluster and not (lesson.cluster and not lesson.cluster.has_writer):
+    if step.cluster and (lesson.cluster is None or lesson.cluster.has_writer):
         raise ValueError(
             "`cluster` needs a table [cluster] with `slow`, `hold` or `writer = false`"
         )
     if step.cluster and step.cluster.has_writer:
         raise ValueError("`cluster` needs `slow`, `hold` or `writer = false`")
-    chosen((), step.messages)
+    chosen((), step.messages)  # raises for an unknown kind of message
     if step.proof and not (step.do or step.show or step.messages or step.logs):
         raise ValueError("`proof` needs `do` or `show`, whose output it searches")
     if step.show == "outage" and lesson.cluster and not lesson.cluster.has_writer:
@@ -388,7 +416,13 @@ def _check_step(step: Step, lesson: Lesson) -> None:
         )
     if step.show or step.using:
         check_call(step.show, step.using, has_cluster=lesson.cluster is not None)
-    if bool(step.ask) != bool(step.number) + bool(step.answers):
+    _check_question(step)
+
+
+def _check_question(step: Step) -> None:
+    """Raise ValueError unless `ask` and the keys that describe its answer fit together."""
+    answer_forms = bool(step.number) + bool(step.answers)
+    if answer_forms != (1 if step.ask else 0):
         raise ValueError("`ask` needs either `number` or `answers`, and they need `ask`")
     if step.ask and not (step.do or step.show):
         raise ValueError("`ask` needs `do` or `show`, because the answer must be measured")
@@ -396,7 +430,8 @@ def _check_step(step: Step, lesson: Lesson) -> None:
         raise ValueError("`number` needs exactly one group in parentheses")
     if step.expect and step.answers and step.expect not in step.answers:
         raise ValueError("`expect` must be one of `answers`")
-    if step.usual and not (step.number and len(step.usual) == 2 and step.usual[0] <= step.usual[1]):
+    is_range = len(step.usual) == 2 and step.usual[0] <= step.usual[1]
+    if step.usual and not (step.number and is_range):
         raise ValueError(
             "`usual` needs `number`, and the lowest and highest answer: usual = [5, 12]"
         )

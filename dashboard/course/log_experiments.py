@@ -47,18 +47,18 @@ Policies = Annotated[dict[str, str], Meta(min_length=1, max_length=20)]
 
 def store(lab: Lab) -> Iterator[str]:
     """Write three times to a store, show its log, and open it again."""
-    place = lab.place()
-    with DurableKV(OsFilesystem(), str(place)) as kv:
+    directory = lab.place()
+    with DurableKV(OsFilesystem(), str(directory)) as kv:
         kv.put(b"greeting", b"hello")
         kv.put_many({b"a": b"1", b"b": b"2"})
         kv.delete(b"a")
     yield f"{'byte':>6}  {'frame':<10}  {'entries':>7}  {'bytes':>5}"
-    for sight in newest(OsFilesystem(), str(place), 8):
+    for sight in newest(OsFilesystem(), str(directory), 8):
         header = sight.header
         assert header is not None, "written a moment ago"
         byte = offset_of_position(sight.position)
         yield f"{byte:>6}  {header.kind.name:<10}  {header.count or '–':>7}  {sight.size:>5}"
-    with DurableKV(OsFilesystem(), str(place)) as kv:
+    with DurableKV(OsFilesystem(), str(directory)) as kv:
         keys = b", ".join(sorted(kv.items())).decode()
         yield f"opened again: {kv.replayed} operations replayed; the keys are: {keys}"
 
@@ -67,10 +67,12 @@ def crash(lab: Lab, first: Annotated[str, Meta(pattern="^(log|answer)$")]) -> It
     """Kill a writer three times, and count the acknowledged keys that are lost."""
     lost = 0
     for _ in range(3):
-        place = lab.place()
-        acknowledged = kill_writer(place, 1_500, ["--unsafe"] if first == "answer" else [])
-        with DurableKV(OsFilesystem(), str(place)) as kv:
-            found = sum(kv.get(b"key %d" % n) is not None for n in range(1, acknowledged + 1))
+        directory = lab.place()
+        acknowledged = kill_writer(directory, 1_500, ["--unsafe"] if first == "answer" else [])
+        with DurableKV(OsFilesystem(), str(directory)) as kv:
+            found = sum(
+                kv.get(b"key %d" % number) is not None for number in range(1, acknowledged + 1)
+            )
         lost += acknowledged - found
         yield f"kill -9: {acknowledged:>6,} keys acknowledged, {found:>6,} found"
     yield f"lost: {lost:,}"
@@ -101,13 +103,15 @@ def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
 
 def little(lab: Lab) -> Iterator[str]:
     """Measure L, λ and W."""
-    found: dict[int, list[tuple[float, float, float]]] = {n: [] for n in (1, 2, 4, 8, 16)}
+    results: dict[int, list[tuple[float, float, float]]] = {
+        writers: [] for writers in (1, 2, 4, 8, 16)
+    }
     for _ in range(ROUNDS):
-        for writers, turns in found.items():
-            turns.append(_waited(lab.place(), writers, None))
+        for writers, rounds in results.items():
+            rounds.append(_measure_writers(lab.place(), writers, None))
     yield f"{'writers (L)':>11}  {'writes/s (λ)':>12}  {'each waits (W)':>14}  {'λ × W':>6}  syncs/s"
-    for writers, turns in found.items():
-        rate, wait_s, syncs = sorted(turns)[len(turns) // 2]
+    for writers, rounds in results.items():
+        rate, wait_s, syncs = sorted(rounds)[len(rounds) // 2]  # the round with the median rate
         yield (
             f"{writers:>11}  {rate:>12,.0f}  {wait_s * 1e3:>11.2f} ms  {rate * wait_s:>6.1f}"
             f"  {syncs:>7,.0f}"
@@ -120,7 +124,7 @@ def tuning(lab: Lab) -> Iterator[str]:
     rates = {}
     for name in ("natural", *TUNING):
         policy = policy_of_text(name)
-        rates[name], wait_s, _ = _waited(lab.place(), 8, policy)
+        rates[name], wait_s, _ = _measure_writers(lab.place(), 8, policy)
         timer = f"{policy.gather_us / 1e3:.0f} ms" if policy.gather_us else "–"
         yield (
             f"{widths.ljust(name, 16)}  {policy.gather_records or '–':>6}  {timer:>7}  {rates[name]:>8,.0f}"
@@ -129,8 +133,10 @@ def tuning(lab: Lab) -> Iterator[str]:
     yield f"the most writes per second: {max(rates, key=rates.__getitem__)}"
 
 
-def _waited(place: Path, writers: int, policy: SyncPolicy | None) -> tuple[float, float, float]:
-    """Return writes per second, mean wait in seconds, and syncs per second."""
+def _measure_writers(
+    directory: Path, writers: int, policy: SyncPolicy | None
+) -> tuple[float, float, float]:
+    """Let `writers` threads each put in a loop for `SECONDS`. Return writes per second, mean wait in seconds, and syncs per second."""
     waits: list[float] = []
     # On a busy machine threads take long to start and to end. That time has fewer writers, so it does not count.
     ready = threading.Barrier(writers)
@@ -140,17 +146,21 @@ def _waited(place: Path, writers: int, policy: SyncPolicy | None) -> tuple[float
         began = now = time.perf_counter()
         while now - began < SECONDS:
             kv.put(b"%d" % number, b"x" * RECORD_BYTES)
-            asked, now = now, time.perf_counter()
-            waits.append(now - asked)
+            put_began = now
+            now = time.perf_counter()
+            waits.append(now - put_began)
         return now - began
 
-    with DurableKV(OsFilesystem(), str(place), policy) as kv, ThreadPoolExecutor(writers) as pool:
+    with (
+        DurableKV(OsFilesystem(), str(directory), policy) as kv,
+        ThreadPoolExecutor(writers) as pool,
+    ):
         kv.put(b"first", b"")
-        before = kv.log.stats().syncs
-        spent = sum(pool.map(write, range(writers))) / writers
-        syncs = kv.log.stats().syncs - before
-    shutil.rmtree(place)
-    return len(waits) / spent, sum(waits) / len(waits), syncs / spent
+        syncs_before = kv.log.stats().syncs
+        mean_duration_s = sum(pool.map(write, range(writers))) / writers
+        syncs = kv.log.stats().syncs - syncs_before
+    shutil.rmtree(directory)
+    return len(waits) / mean_duration_s, sum(waits) / len(waits), syncs / mean_duration_s
 
 
 # ---- one optimisation at a time ----------------------------------------------------------------
@@ -172,14 +182,14 @@ def compare(
     lab: Lab, rows: Policies, records: Annotated[int, Meta(ge=1, le=100_000)] = 1_000
 ) -> Iterator[str]:
     """Measure policies in turns. Show the median, the range, and the ratio to the first row."""
-    found: dict[str, list[Trial]] = {name: [] for name in rows}
+    trials_by_row: dict[str, list[Trial]] = {name: [] for name in rows}
     for _ in range(ROUNDS):
-        for name, trials in found.items():
+        for name, trials in trials_by_row.items():
             trials.append(trial(lab.place(), rows[name], records))
-    medians = [sorted(trials)[len(trials) // 2] for trials in found.values()]
+    medians = [sorted(trials)[len(trials) // 2] for trials in trials_by_row.values()]
     width = max(map(widths.cells, rows))
     yield f"{'':<{width}}  records/s  {'slowest–fastest':>15}  syncs  calls  {'factor':>6}"
-    for (name, trials), median in zip(found.items(), medians, strict=True):
+    for (name, trials), median in zip(trials_by_row.items(), medians, strict=True):
         spread = f"{min(trials).rate:,.0f}–{max(trials).rate:,.0f}"
         bar = "█" * max(1, round(BAR * median.rate / max(medians).rate))
         yield (
@@ -187,23 +197,28 @@ def compare(
             f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
         )
     yield from dict.fromkeys(line for median in medians for line in median.missing)
-    first, *others = found
-    low, high = min(found[first]).rate, max(found[first]).rate
-    if alike := [x for x in others if min(found[x]).rate <= high and low <= max(found[x]).rate]:
-        yield f"the range of {first} overlaps, so this run shows no difference for: {', '.join(alike)}"
+    baseline, *others = trials_by_row
+    low, high = min(trials_by_row[baseline]).rate, max(trials_by_row[baseline]).rate
+    overlapping = [
+        name
+        for name in others
+        if min(trials_by_row[name]).rate <= high and low <= max(trials_by_row[name]).rate
+    ]
+    if overlapping:
+        yield f"the range of {baseline} overlaps, so this run shows no difference for: {', '.join(overlapping)}"
 
 
 def cache(lab: Lab, rows: Policies) -> Iterator[str]:
     """Write 64 MiB with each policy, and ask the kernel how much of it is in the page cache."""
     width = max(map(widths.cells, rows))
     for name, text in rows.items():
-        found = trial(lab.place(), text, (64 << 20) // RECORD_BYTES)
-        yield f"{widths.ljust(name, width)}  {found.cached_bytes / 2**20:>5.1f} MiB in the cache  {found.rate:>9,.0f} records/s"
-        yield from found.missing
+        result = trial(lab.place(), text, (64 << 20) // RECORD_BYTES)
+        yield f"{widths.ljust(name, width)}  {result.cached_bytes / 2**20:>5.1f} MiB in the cache  {result.rate:>9,.0f} records/s"
+        yield from result.missing
 
 
 def trial(place: Path, policy_text: str, records: int) -> Trial:
-    """Write records, a hundred at a time, and wait until each hundred is acknowledged."""
+    """Measure one policy on a new log: write `records`, and wait for the acknowledgement of each hundred."""
     try:
         policy = policy_of_text(policy_text, SyncPolicy(segment_bytes=SEGMENT_BYTES))
     except ValueError as error:
@@ -213,7 +228,7 @@ def trial(place: Path, policy_text: str, records: int) -> Trial:
     fs = OsFilesystem()
     log, _ = Log.open(fs, str(place), OWNER, OpenOptions(policy, clock=time.monotonic_ns))
     try:
-        index = _warm(log, policy)
+        index = _warm_up(log, policy)
         syncs, calls, began = log.stats().syncs, fs.calls.total, time.perf_counter()
         _write(log, index, records)
         rate = records / (time.perf_counter() - began)
@@ -226,8 +241,11 @@ def trial(place: Path, policy_text: str, records: int) -> Trial:
         shutil.rmtree(place, ignore_errors=True)
 
 
-def _warm(log: Log, policy: SyncPolicy) -> int:
-    """Begin the first segment. With recycling, also release some segments, so that there are old files."""
+def _warm_up(log: Log, policy: SyncPolicy) -> int:
+    """Bring a new log into its steady state, and return the next free index.
+
+    With recycling, it fills and releases some segments, so that there are old files to reuse.
+    """
     _write(log, 1, BATCH)
     index = 1 + BATCH
     if policy.prepare == "recycle":
@@ -241,10 +259,11 @@ def _warm(log: Log, policy: SyncPolicy) -> int:
 
 
 def _write(log: Log, index: int, count: int) -> None:
+    """Append `count` records from `index` on, and wait for the acknowledgement of each batch."""
     body = b"x" * RECORD_BYTES
     for start in range(index, index + count, BATCH):
-        some = range(start, min(start + BATCH, index + count))
-        log.append([batch_record(0, 1, number, [body]) for number in some]).wait()
+        indexes = range(start, min(start + BATCH, index + count))
+        log.append([batch_record(0, 1, number, [body]) for number in indexes]).wait()
 
 
 EXPERIMENTS: Final[tuple[Callable[..., Iterator[str]], ...]] = (

@@ -67,22 +67,26 @@ _GIVEN: Final = {
 
 
 def methods(source: str) -> dict[str, ast.FunctionDef]:
-    """Return the methods of a node that belong to the stages, by name."""
-    marks = [n for n, line in enumerate(source.splitlines(), 1) if re.match(r" +# ---- ", line)]
+    """Return the methods that the learner writes, by name: those between the first and the last `# ----` heading."""
+    heading_lines = [
+        number for number, line in enumerate(source.splitlines(), 1) if re.match(r" +# ---- ", line)
+    ]
     return {
-        one.name: one
-        for one in ast.walk(ast.parse(source))
-        if isinstance(one, ast.FunctionDef) and marks[0] < one.lineno < marks[-1]
+        node.name: node
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.FunctionDef) and heading_lines[0] < node.lineno < heading_lines[-1]
     }
 
 
 def skeleton() -> str:
-    """Return the source of the skeleton."""
+    """Return the reference node's source with a new module docstring, and with stubs for the learner's methods."""
     source = REFERENCE.read_text(encoding="utf-8")
     lines = source.splitlines()
+    # From the last method to the first, so that the line numbers of the others stay valid.
     for name, method in reversed(methods(source).items()):
-        given = [" " * 8 + _GIVEN[name]] if name in _GIVEN else []
-        lines[method.body[0].end_lineno : method.end_lineno] = given
+        stub = [" " * 8 + _GIVEN[name]] if name in _GIVEN else []
+        docstring_end = method.body[0].end_lineno
+        lines[docstring_end : method.end_lineno] = stub
     return re.sub(r'(?s)""".*?"""', _SKELETON_DOC, "\n".join(lines), count=1) + "\n"
 
 

@@ -23,7 +23,7 @@ from dashboard.course.lesson import Lesson, Step, number_of
 from dashboard.course.raft_experiments import chosen, log_lines, message_lines
 from dashboard.course.restore import restore
 from dashboard.course.scripted import CommandLine
-from dashboard.course.statements import ADVICE, await_truth, unmarked
+from dashboard.course.statements import ADVICE, await_statements, unmarked
 from wal import WalError
 
 CLOSE: Final = 1.5
@@ -92,17 +92,18 @@ class Answer:
         return f"You predicted: {self.predicted}{unit}. {measured} {self._comparison()}".strip()
 
     def _comparison(self) -> str:
+        """Return a sentence on how the prediction compares with the measurement."""
         if self.measured is None:
             return ""
-        guess, truth = number_of(self.predicted or ""), number_of(self.measured)
-        if self.predicted == self.measured or (guess is not None and guess == truth):
+        guess, actual = number_of(self.predicted or ""), number_of(self.measured)
+        if self.predicted == self.measured or (guess is not None and guess == actual):
             return "Your prediction was right."
-        if guess is None or truth is None:
+        if guess is None or actual is None:
             return "Your prediction was wrong."
-        if not guess or not truth:
+        if not guess or not actual:
             return f"Your prediction was too {'high' if guess else 'low'}."
-        factor = max(guess / truth, truth / guess)
-        direction = "high" if guess > truth else "low"
+        factor = max(guess / actual, actual / guess)
+        direction = "high" if guess > actual else "low"
         if factor < CLOSE:
             return "Your prediction was close."
         return f"Your prediction was {factor:,.1f} times too {direction}."
@@ -119,7 +120,7 @@ def play(
 
     `reached` gets the number of each slide when it begins.
     """
-    run = _Run(lesson, lab, audience, is_in_step=start == 1 and not lab.is_used)
+    run = _Run(lesson, lab, audience, is_lab_current=start == 1 and not lab.is_used)
     try:
         for number in range(start, len(lesson.step) + 1):
             reached(number)
@@ -150,17 +151,18 @@ class _Run:
     lesson: Lesson
     lab: Lab
     audience: Audience
-    is_in_step: bool
+    is_lab_current: bool
     """Whether the lab is as the slides before the next one have left it."""
     _answers: list[Answer] = field(default_factory=list)
     _may_repeat: bool = False
 
     def pause(self) -> None:
         """Wait for the audience, and notice what it does to the cluster meanwhile."""
-        with self._watched():
+        with self._watching_cluster():
             self.audience.pause()
 
-    def _watched(self) -> contextlib.AbstractContextManager[None]:
+    def _watching_cluster(self) -> contextlib.AbstractContextManager[None]:
+        """Return a block that notices changes to the cluster, if a person is there to make them."""
         return self.lab.left_alone() if self.audience.is_attended else contextlib.nullcontext()
 
     def slide(self, number: int) -> Iterator[Answer]:
@@ -171,22 +173,22 @@ class _Run:
         """
         self._may_repeat = self.audience.is_attended and self.lab.shape is not None
         try:
-            while why := self._trouble(number):
+            while why := self._try_slide(number):
                 self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")
                 self.audience.pause()
-                self.is_in_step = False
+                self.is_lab_current = False
         except Exception, KeyboardInterrupt:
-            yield from self._answers  # no second try replaces it, so it counts
+            yield from self._answers  # no second try will replace these answers
             raise
         yield from self._answers
 
-    def _trouble(self, number: int) -> str:
-        """Play a slide once. Say why it must be repeated; empty if it went well."""
+    def _try_slide(self, number: int) -> str:
+        """Play a slide once. Return why it must be repeated; empty if it went well."""
         self._answers.clear()
         try:
             self._prepare(number)
             if number <= len(self.lesson.step):
-                self._step(number)
+                self._play_step(number)
             elif self.lab.shape is not None:
                 _heal(self.lab, self.audience)
                 if self.lab.shape.has_writer and number == len(self.lesson.step) + 1:
@@ -204,15 +206,15 @@ class _Run:
         """Bring the cluster into the state that a slide's first text describes."""
         lab, audience = self.lab, self.audience
         step = self.lesson.step[number - 1] if number <= len(self.lesson.step) else Step()
-        if step.cluster is not None and self.is_in_step:
+        if step.cluster is not None and self.is_lab_current:
             audience.progress("starting again …")
             with lab.restoring():
                 lab.start_again(step.cluster)
-        elif lab.is_disturbed or not self.is_in_step:
+        elif lab.is_disturbed or not self.is_lab_current:
             audience.progress(f"preparing slide {number} …")
             with lab.restoring():
                 restore(self.lesson, number, lab)
-            self.is_in_step = True
+            self.is_lab_current = True
             return
         lab.is_used = True
         for line in step.before:
@@ -221,51 +223,54 @@ class _Run:
             )
             lab.must(line)
 
-    def _step(self, number: int) -> None:
-        """Play a step. Beginners, for whom some terms are unknown, see the stage in place of lines about it."""
+    def _play_step(self, number: int) -> None:
+        """Play a step: its text, its question, its experiment, and the explanation.
+
+        In a lesson that introduces terms, the audience sees a picture of the cluster instead of lines about logs.
+        """
         lab, audience = self.lab, self.audience
-        step, unknown = self.lesson.step[number - 1], self.lesson.unknown_after(number)
-        stated = await_truth(step.say + step.ask, lab)
+        step, unknown_terms = self.lesson.step[number - 1], self.lesson.unknown_after(number)
+        statements = await_statements(step.say + step.ask, lab)
         audience.begin(step)
         for title in filter(None, (step.part.title if step.part else "", step.title)):
             audience.say(title, "heading")
-        if unknown is not None and step.logs:
-            audience.draw(lab.cluster.frame(), unknown)
+        if unknown_terms is not None and step.logs:
+            audience.draw(lab.cluster.frame(), unknown_terms)
         audience.say(step.say)
         predicted = None
         if step.ask:
-            with self._watched():
+            with self._watching_cluster():
                 predicted = audience.predict(step)
-            self._recover(number)
-        elif (stated or unknown is not None) and (step.do or step.show):
+            self._restore_if_changed(number)
+        elif (statements or unknown_terms is not None) and (step.do or step.show):
             self.pause()  # the experiment may end the state that the text describes
-            self._recover(number)
-        output = _experiment(step, lab, audience, unknown)
+            self._restore_if_changed(number)
+        output = _run_experiment(step, lab, audience, unknown_terms)
         lab.check_interrupt()  # the output of a disturbed experiment answers nothing
-        if step.ask and not self._answer(step, predicted, output):
+        if step.ask and not self._report_answer(step, predicted, output):
             return
         for pattern in step.proof:
             if not re.search(pattern, output, re.MULTILINE):
                 why = f"the lesson expects output like {pattern!r}, but there is none. {ADVICE}"
                 raise CommandError(Exit.FAILED, why)
-        await_truth(step.then, lab)
+        await_statements(step.then, lab)
         if unusual := step.unusual(output):
             audience.say(f"{unusual} {BUSY}", "warning")
         else:
             audience.say(step.then)
 
-    def _recover(self, number: int) -> None:
-        """After a pause within a step, let the experiment begin in the state that the text has described."""
+    def _restore_if_changed(self, number: int) -> None:
+        """After a pause within a step, restore the cluster unless it is still as the step's text describes it."""
         step = self.lesson.step[number - 1]
         if not self.lab.is_disturbed:
             with contextlib.suppress(CommandError):  # such as an election on a busy machine
-                await_truth(step.say + step.ask, self.lab, DRIFT_S)
+                await_statements(step.say + step.ask, self.lab, DRIFT_S)
                 return
-        self.is_in_step = False
+        self.is_lab_current = False
         self._prepare(number)
 
-    def _answer(self, step: Step, predicted: str | None, output: str) -> bool:
-        """Give the measured answer. Tell whether it is the one that the step explains."""
+    def _report_answer(self, step: Step, predicted: str | None, output: str) -> bool:
+        """Show and record the measured answer. Return whether it is the one that the step expects."""
         measured = step.measured(output)
         is_expected = measured is not None and step.expect in ("", measured)
         question = " ".join(unmarked(step.ask).split())
@@ -273,49 +278,58 @@ class _Run:
         self.audience.say(str(answer), "answer")
         self._answers.append(answer)
         if not is_expected:
-            found = "The output does not answer the question"
+            complaint = "The output does not answer the question"
             if step.expect:
-                found = f'This result is unusual: the lesson expects "{step.expect}"'
+                complaint = f'This result is unusual: the lesson expects "{step.expect}"'
             if self._may_repeat:
-                raise CommandError(Exit.FAILED, found[0].lower() + found[1:])
-            self.audience.say(f"{found}. {ADVICE}", "warning")
+                raise CommandError(Exit.FAILED, complaint[0].lower() + complaint[1:])
+            self.audience.say(f"{complaint}. {ADVICE}", "warning")
         return is_expected
 
 
-def _experiment(step: Step, lab: Lab, audience: Audience, unknown: frozenset[str] | None) -> str:
+def _run_experiment(
+    step: Step, lab: Lab, audience: Audience, unknown_terms: frozenset[str] | None
+) -> str:
     """Run and show the experiment of a step. Return its output without the commands."""
-    earlier = _messages(step, lab)
-    seen = []
+    earlier_messages = _messages(step, lab)
+    output = []
     for line in _output(step, lab, audience):
         lab.check_interrupt()
         audience.show(line)
-        seen.append(line)
-    seen = [line for line in seen if not line.startswith("$ ")]
+        output.append(line)
+    output = [line for line in output if not line.startswith("$ ")]
     if step.messages or step.logs:
-        for line in _observed(step, lab, earlier, seen):
-            if unknown is None:
+        for line in _await_messages_and_logs(step, lab, earlier_messages, output):
+            if unknown_terms is None:
                 audience.show_drawn(line)
-            seen.append(line)
-    if unknown is not None and step.logs and (step.do or step.show):
-        audience.draw(lab.cluster.frame(), unknown)
-    return "\n".join(seen)
+            output.append(line)
+    if unknown_terms is not None and step.logs and (step.do or step.show):
+        audience.draw(lab.cluster.frame(), unknown_terms)
+    return "\n".join(output)
 
 
 def _messages(step: Step, lab: Lab) -> list[MessageRecord]:
-    """Return all messages so far that a step selects. From now on, the nodes also note their appends."""
+    """Return the recorded messages that a step selects. The request also makes the nodes record their appends."""
     return chosen(lab.cluster.messages(watch_s=PATIENCE_S), step.messages) if step.messages else []
 
 
-def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str]) -> list[str]:
-    """Return the step's messages and the logs, once no message is under way and the proofs are there."""
-    fates, lines = {record.sequence: record.fate for record in earlier}, list[str]()
+def _await_messages_and_logs(
+    step: Step, lab: Lab, earlier: list[MessageRecord], command_output: list[str]
+) -> list[str]:
+    """Return the lines for the step's messages and logs, once no message is in flight and every `proof` matches."""
+    earlier_fates, lines = {record.sequence: record.fate for record in earlier}, list[str]()
 
     def is_complete(frame: ClusterFrame) -> bool:
         records = _messages(step, lab)
-        new = [one for one in records if fates.get(one.sequence) not in (one.fate, "under way")]
+        # A message belongs to this step if it is new, or if its fate has changed, as after a release.
+        new = [
+            record
+            for record in records
+            if earlier_fates.get(record.sequence) not in (record.fate, "under way")
+        ]
         lines[:] = message_lines(new) if step.messages else []
         lines.extend(log_lines(frame) if step.logs else ())
-        output = "\n".join([*seen, *lines])
+        output = "\n".join([*command_output, *lines])
         is_proved = all(re.search(pattern, output, re.MULTILINE) for pattern in step.proof)
         return is_proved and not any(record.fate == "under way" for record in new)
 
@@ -325,29 +339,38 @@ def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str
 
 
 def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
-    for one, is_answer in step.played():
-        if not isinstance(one, CommandLine) or lab.plays(one):
-            played = script.Step(do=one.shared) if isinstance(one, CommandLine) else one
-            yield from (
-                x for x in lab.stage.lines(played) if x.startswith("$ ") or re.search(step.only, x)
-            )
-            continue
-        line = one.text
-        yield f"$ raftdeck {line}"
-        code, last = yield from _filtered(lab.run(line), step.only, audience)
-        if code and (not is_answer or code not in _ANSWERS):
-            raise failure(line, code, last)
-        if code and step.answers:
-            yield f"(exit code {code})"
+    """Run a step's commands and then its experiment, and yield the lines that the audience sees."""
+    for action, is_answer in step.played():
+        if not isinstance(action, CommandLine):
+            yield from _scenario_output(action, step.only, lab)
+        elif lab.plays(action):
+            yield from _scenario_output(script.Step(do=action.shared), step.only, lab)
+        else:
+            yield f"$ raftdeck {action.text}"
+            code, last_line = yield from _filtered(lab.run(action.text), step.only, audience)
+            if code and not (is_answer and code in _ANSWERS):
+                raise failure(action.text, code, last_line)
+            if code and step.answers:
+                yield f"(exit code {code})"
     if step.show:
         audience.progress("simulating …" if step.simulated else "measuring …")
         yield from call(step.show, lab, step.using)
 
 
+def _scenario_output(step: script.Step, only: str, lab: Lab) -> Iterator[str]:
+    """Play a scenario's step. Yield its commands, and the lines of output that match the pattern `only`."""
+    for line in lab.stage.lines(step):
+        if line.startswith("$ ") or re.search(only, line):
+            yield line
+
+
 def _filtered(
     lines: Generator[str, None, int], only: str, audience: Audience
 ) -> Generator[str, None, tuple[int, str]]:
-    """Yield the lines that the learner shall see. Return the exit code and the last line."""
+    """Yield the lines that match the pattern `only`, and show the others as progress.
+
+    Return the exit code, which `lines` returns at its end, and the last line.
+    """
     last = ""
     try:
         while True:
@@ -363,6 +386,7 @@ def _filtered(
 
 
 def _heal(lab: Lab, audience: Audience) -> None:
+    """End all faults, and wait until every node is healthy."""
     audience.progress("ending all faults …")
     heal_all(lab.cluster)
     lab.wait_for(parse_conditions("healthy=all"))

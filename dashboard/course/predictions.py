@@ -29,36 +29,42 @@ _WORDS: Final = {word: str(count) for count, word in enumerate(_COUNTS.split())}
 def prediction_of(typed: str, step: Step) -> str | None:
     """Return the choice that a learner means, or the number in the step's unit; None if that is not clear."""
     if step.number:
-        return _number(" ".join(_WORDS.get(x.lower(), x) for x in typed.split()), step.unit)
-    numbered = {str(number): choice for number, choice in enumerate(step.answers, 1)}
-    begun = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
-    words = set(typed.lower().split())
-    meant = begun or [choice for choice in step.answers if words <= set(choice.lower().split())]
+        in_digits = " ".join(_WORDS.get(word.lower(), word) for word in typed.split())
+        return _number(in_digits, step.unit)
     if typed in step.answers:
         return typed
-    return numbered.get(typed) or (meant[0] if len(meant) == 1 else None)
+    by_number = {str(number): choice for number, choice in enumerate(step.answers, 1)}
+    if by_number.get(typed):
+        return by_number[typed]
+    candidates = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
+    if not candidates:
+        words = set(typed.lower().split())
+        candidates = [choice for choice in step.answers if words <= set(choice.lower().split())]
+    return candidates[0] if len(candidates) == 1 else None
 
 
 def _number(typed: str, unit: str) -> str | None:
+    """Convert a typed amount, such as "1,5 s", to a number in `unit`; None if it is unclear."""
     found = _TYPED.fullmatch(typed)
     if found is None:
         return None
-    digits = re.sub(r"(?<=\d)[ _](?=\d{3}\b)", "", found[1].strip())
+    digits, multiplier, typed_unit = found.groups(default="")
+    digits = re.sub(r"(?<=\d)[ _](?=\d{3}\b)", "", digits.strip())  # "20 000" is 20000
     try:
         refuse_thousands(digits)
     except ValueError:  # the learner is asked again
         return None
     if re.fullmatch(r"0?,\d+|\d+,\d{1,2}", digits):  # a decimal comma
         digits = digits.replace(",", ".")
-    digits += (found[2] or "").replace("K", "k")
-    value, factor = number_of(digits), _factor(found[3].lower(), unit.lower())
+    digits += multiplier.replace("K", "k")
+    value, factor = number_of(digits), _factor(typed_unit.lower(), unit.lower())
     if value is None or factor is None:
         return None
     return digits if factor == 1 else f"{value * factor:,.9f}".rstrip("0").rstrip(".")
 
 
 def _factor(typed: str, unit: str) -> float | None:
-    """Return how many of the step's unit one typed unit is; None if it measures something else."""
+    """Return the factor that converts the typed unit to the step's unit; None if they measure different things."""
     singular = unit.removesuffix("s") if len(unit) > 2 else unit
     if typed in ("", unit, singular, *unit.split()[:1]):
         return 1

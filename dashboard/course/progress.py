@@ -13,7 +13,7 @@ from cluster.common.files.paths import default_data_dir
 from dashboard.course.lesson import Lesson
 
 
-class _Place(Struct, frozen=True):
+class _Bookmark(Struct, frozen=True):
     slide: int = 1
     texts: int = 0
     """A checksum of the lesson up to that slide. After an edit, the number may mean another slide."""
@@ -22,48 +22,62 @@ class _Place(Struct, frozen=True):
 
 def finished() -> frozenset[str]:
     """Return the names of the lessons and parts that have reached their exercise."""
-    return frozenset(name for name, place in _read().items() if place.is_finished)
+    return frozenset(name for name, bookmark in _read().items() if bookmark.is_finished)
 
 
 def left_at(lesson: Lesson) -> int | None:
     """Return the slide at which a lesson continues; None if it begins at its first one."""
-    place = _read().get(lesson.name, _Place())
-    is_valid = 1 < place.slide < lesson.slides and place.texts == _checksum(lesson, place.slide)
-    return place.slide if is_valid else None
+    bookmark = _read().get(lesson.name, _Bookmark())
+    is_valid = 1 < bookmark.slide < lesson.slides and bookmark.texts == _checksum(
+        lesson, bookmark.slide
+    )
+    return bookmark.slide if is_valid else None
 
 
 def note_slide(lesson: Lesson, slide: int) -> None:
     """Remember that a lesson has reached a slide. Its last slide finishes it."""
-    places = _read()
-    before = places.get(lesson.name, _Place())
+    bookmarks = _read()
+    before = bookmarks.get(lesson.name, _Bookmark())
     is_finished = slide == lesson.slides or before.is_finished
-    places[lesson.name] = _Place(slide, _checksum(lesson, slide), is_finished)
-    parts = [(at, step.part.name) for at, step in enumerate(lesson.step, 1) if step.part]
-    for (_, name), (end, _) in pairwise([*parts, (len(lesson.step) + 1, "")]):
-        if slide == end == before.slide + 1:  # it has not jumped there
-            places[name] = _Place(is_finished=True)
+    bookmarks[lesson.name] = _Bookmark(slide, _checksum(lesson, slide), is_finished)
+    if slide == before.slide + 1:  # a jump to this slide finishes no part
+        starts = [
+            (number, step.part.name) for number, step in enumerate(lesson.step, 1) if step.part
+        ]
+        end_of_lesson = (len(lesson.step) + 1, "")
+        for (_, part_name), (next_start, _) in pairwise([*starts, end_of_lesson]):
+            if slide == next_start:
+                bookmarks[part_name] = _Bookmark(is_finished=True)
+    _write(bookmarks)
+
+
+def _write(bookmarks: dict[str, _Bookmark]) -> None:
+    """Replace the file of bookmarks atomically."""
     path = _path()
     draft = path.with_suffix(f".{os.getpid()}")
-    with contextlib.suppress(OSError):  # a bookmark must not end a class
+    with contextlib.suppress(OSError):  # a failure to save must not end the lesson
         path.parent.mkdir(parents=True, exist_ok=True)
         try:
-            draft.write_bytes(msgspec.json.encode(places))
+            draft.write_bytes(msgspec.json.encode(bookmarks))
             draft.replace(path)
         finally:
             draft.unlink(missing_ok=True)
 
 
 def _checksum(lesson: Lesson, slide: int) -> int:
+    """Return a checksum of a lesson's texts up to a slide, which shows whether they were edited."""
     texts = [lesson.title, *(step.say + step.ask for step in lesson.step[:slide])]
     return zlib.crc32(msgspec.json.encode(texts))
 
 
 def _path() -> Path:
+    """Return the file of bookmarks, in raftdeck's state directory."""
     return default_data_dir("x").parent.parent / "lessons.json"
 
 
-def _read() -> dict[str, _Place]:
+def _read() -> dict[str, _Bookmark]:
+    """Return the bookmarks by the name of the lesson or part; none if the file is missing or damaged."""
     try:
-        return msgspec.json.decode(_path().read_bytes(), type=dict[str, _Place])
+        return msgspec.json.decode(_path().read_bytes(), type=dict[str, _Bookmark])
     except OSError, ValueError, msgspec.DecodeError, RecursionError:  # lessons begin at slide 1
         return {}

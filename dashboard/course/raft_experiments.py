@@ -38,7 +38,8 @@ def write(
             yield f"write {key}←{colour}: no answer in {wait_s:g} s; the client gives up"
         else:
             took_s = time.monotonic() - began
-            yield f"write {key}←{colour}: acknowledged after {took_s:.{1 if took_s > 0.1 else 3}f} s"
+            decimals = 1 if took_s > 0.1 else 3
+            yield f"write {key}←{colour}: acknowledged after {took_s:.{decimals}f} s"
 
 
 def read(
@@ -57,27 +58,31 @@ def read(
 
 def change_members(lab: Lab, command: str) -> Iterator[str]:
     """Run a command, and show each membership that a leader has on the way."""
-    before = _members(_leading(lab.wait_for(lambda frame: frame.leader() is not None)))
+    with_leader = lab.wait_for(lambda frame: frame.leader() is not None)
+    previous = _membership_text(_leader_state(with_leader))
     yield f"$ raftdeck {command}"
     count = 0
     with ThreadPoolExecutor(1) as pool:
         running, is_over = pool.submit(lab.must, command), False
         while not is_over:
             is_over = bool(wait([running], LOOK_S).done)
-            now = _members(_leading(lab.cluster.frame())) or before
-            if now != before:
-                count, before = count + 1, now
-                yield f"membership {count}: {now}"
+            current = _membership_text(_leader_state(lab.cluster.frame())) or previous
+            if current != previous:
+                count += 1
+                previous = current
+                yield f"membership {count}: {current}"
         running.result()
     yield f"the change took {count} memberships"
 
 
-def _leading(frame: ClusterFrame) -> GroupSnapshot | None:
+def _leader_state(frame: ClusterFrame) -> GroupSnapshot | None:
+    """Return the leader's state in group 0; None without a leader."""
     leader = frame.leader()
     return None if leader is None else frame.node(leader).group()
 
 
-def _members(state: GroupSnapshot | None) -> str:
+def _membership_text(state: GroupSnapshot | None) -> str:
+    """Describe a node's membership configuration in words; empty without a state."""
     if state is None:
         return ""
     if state.outgoing:
@@ -122,21 +127,24 @@ def chosen(records: Sequence[MessageRecord], words: str) -> list[MessageRecord]:
 
 
 def message_lines(records: Sequence[MessageRecord]) -> list[str]:
-    """Return a line for each message, or for a run of them. The lesson's text says what is held."""
-    plain = [replace(one, fault="") if one.fault.startswith("net hold") else one for one in records]
+    """Return a line for each message, with repeated ones folded. The fault `net hold` is not named, since the lesson explains it."""
+    plain = [
+        replace(record, fault="") if record.fault.startswith("net hold") else record
+        for record in records
+    ]
     return [row.text for row in fold(plain)] or ["no such message was sent"]
 
 
 def log_lines(frame: ClusterFrame) -> list[str]:
     """Return a table of the nodes with their logs."""
     lines = ["node role          term  the term of each entry; those before | are committed"]
-    for part in frame.nodes:
-        state = part.group() if part.fresh else None
+    for node_frame in frame.nodes:
+        state = node_frame.group() if node_frame.fresh else None
         if state is None:
-            lines.append(f"n{part.node:<3} {part.process.state.value}")
+            lines.append(f"n{node_frame.node:<3} {node_frame.process.state.value}")
         else:
             lines.append(
-                f"n{part.node:<3} {state.role:<13} {state.term:>4}  {log_text(frame, part.node)}"
+                f"n{node_frame.node:<3} {state.role:<13} {state.term:>4}  {log_text(frame, node_frame.node)}"
             )
     return lines
 

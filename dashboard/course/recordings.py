@@ -46,17 +46,20 @@ class Presentation:
             self._make_room()
 
     def _make_room(self) -> None:
-        """Remove the oldest recordings. What the teacher has added, copied, renamed or linked stays."""
-        lists = sorted(self._directory.parent.glob(f"*/{_LIST}"))
-        found = [
-            (x, x.read_text("utf-8", "replace").split("\n"))
-            for x in lists
-            if not x.parent.is_symlink()
-        ]
-        ours = [(x, names[1:]) for x, names in found if names[0] == x.parent.name]
-        for listing, names in ours[:-PRESENTATIONS_MAX]:
-            if (old := listing.parent) != self._directory:
-                for file in [x for x in old.iterdir() if x.name in names or x == listing]:
+        """Remove the oldest presentations. Files that the teacher has added, copied, renamed or linked stay."""
+        presentations = []
+        for listing in sorted(self._directory.parent.glob(f"*/{_LIST}")):
+            directory = listing.parent
+            if directory.is_symlink():
+                continue
+            original_name, *recordings = listing.read_text("utf-8", "replace").split("\n")
+            if original_name == directory.name:  # otherwise it was copied or renamed
+                presentations.append((directory, recordings))
+        for directory, recordings in presentations[:-PRESENTATIONS_MAX]:
+            if directory == self._directory:
+                continue
+            for file in list(directory.iterdir()):
+                if file.name in recordings or file.name == _LIST:
                     file.unlink()
-                with suppress(OSError):
-                    old.rmdir()
+            with suppress(OSError):  # the directory has other files
+                directory.rmdir()

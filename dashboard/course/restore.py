@@ -11,7 +11,7 @@ does not have, a second replay runs at the lesson's own pace.
 
 import contextlib
 import re
-from collections import deque
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step
 from dashboard.course.scripted import CommandLine
-from dashboard.course.statements import await_truth
+from dashboard.course.statements import await_statements
 
 HASTE_S: Final = 5.0
 """How long a fast replay waits for a state that takes a second."""
@@ -38,7 +38,7 @@ _MEASURING: Final = frozenset({
     "reference", "slow_write", "spread", "tuning",
 })  # fmt: skip
 """Experiments that leave nothing behind for a later step."""
-_LOOKING: Final = re.compile(
+_READ_ONLY: Final = re.compile(
     r"(kv get|check|messages|logs|leader|faults|ledger verify|tune --sweep)\b|(status|tune)$"
     r"|(bench|test|crash-test|sim|dlog lab)\b(?!.* --out\b)"
 )
@@ -48,9 +48,10 @@ _LOOKING: Final = re.compile(
 def origin(lesson: Lesson, number: int) -> tuple[int, LessonCluster | None]:
     """Return the step from which slide `number` inherits its state, and the cluster on which that begins."""
     first, shape = 1, lesson.cluster
-    for at, step in enumerate(lesson.step[:number], 1):
+    for step_number, step in enumerate(lesson.step[:number], 1):
         if step.cluster or step.part:
-            first, shape = at, step.cluster or shape
+            first = step_number
+            shape = step.cluster or shape
     return first, shape
 
 
@@ -59,7 +60,8 @@ def restore(lesson: Lesson, number: int, lab: Lab) -> None:
     first, shape = origin(lesson, number)
     earlier = lesson.step[first - 1 : number - 1]
     goal = lesson.step[number - 1] if number <= len(lesson.step) else Step()
-    if shape is not None and not any("--slow" in str(step) for step in (*earlier, goal)):
+    changes_speed = any("--slow" in str(step) for step in (*earlier, goal))
+    if shape is not None and not changes_speed:
         with contextlib.suppress(CommandError, ClientError):  # the second replay reports it
             lab.begin_with(shape, hurried=True)
             _Replay(lab, HASTE_S).run(earlier, goal)
@@ -69,81 +71,89 @@ def restore(lesson: Lesson, number: int, lab: Lab) -> None:
 
 
 class _Replay:
-    def __init__(self, lab: Lab, patience_s: float) -> None:
-        self._lab, self._patience_s = lab, patience_s
+    """Runs the earlier steps of a lesson without an audience."""
+
+    def __init__(self, lab: Lab, timeout_s: float) -> None:
+        self._lab, self._timeout_s = lab, timeout_s
         self._is_holding = False
         """Whether the replay has stopped the timers, which the script has not."""
 
     def run(self, earlier: tuple[Step, ...], goal: Step) -> None:
+        """Replay the `earlier` steps, and prepare the step `goal`. Then switch slow motion on if the lesson has it."""
         for step in earlier:
             self._release()
             self._prepare(step)
             self._experiment(step)
-            await_truth(step.then, self._lab, self._patience_s)
+            await_statements(step.then, self._lab, self._timeout_s)
         if goal.before:
             self._release()
         self._prepare(goal)
         if self._lab.is_hurried:
             self._lab.cluster.tune(slow=True)
             self._release()
-            await_truth(goal.say + goal.ask, self._lab, self._patience_s)
+            await_statements(goal.say + goal.ask, self._lab, self._timeout_s)
 
     def _release(self) -> None:
+        """Let messages and timers run again, if this replay has held them."""
         if self._is_holding:
             self._is_holding = False
             self._command("net release all")
 
     def _prepare(self, step: Step) -> None:
+        """Run a step's `before`, and wait until the cluster is as its text says."""
         for line in step.before:
             self._command(line)
-        await_truth(step.say + step.ask, self._lab, self._patience_s)
+        await_statements(step.say + step.ask, self._lab, self._timeout_s)
 
     def _experiment(self, step: Step) -> None:
+        """Repeat a step's changes to the cluster, and leave out what only measures."""
         lab, using = self._lab, step.using
         if step.replay is not None:
             for line in step.replay:
                 self._command(line)
             return
         self._settle(step)
-        gives_up = lab.is_hurried and step.show == "write" and _is_short(step)
-        if gives_up and not lab.cluster.frame().held():
+        is_unanswered_write = lab.is_hurried and step.show == "write" and _expects_no_answer(step)
+        if is_unanswered_write and not lab.cluster.frame().held():
             self._command("net hold all")  # at full speed, a new leader would answer the write
             self._is_holding = True
-        for one, is_answer in step.played():
-            with contextlib.suppress(*[CommandError] if is_answer else []):
-                if isinstance(one, CommandLine):
-                    self._run(one)
+        for action, is_answer in step.played():
+            allowed_errors = [CommandError] if is_answer else []
+            with contextlib.suppress(*allowed_errors):
+                if isinstance(action, CommandLine):
+                    self._run(action)
                 else:
-                    deque(lab.stage.lines(replace(one, at=0)), 0)
-        if gives_up:
-            self._write_in_vain(step)
+                    _run_silently(lab.stage.lines(replace(action, at=0)))
+        if is_unanswered_write:
+            self._write_without_answer(step)
         elif step.show in ("outage", "disks", "write_time", "change_members"):
             self._command(using.get("fault") or using["command"])
         elif step.show == "tune":
             self._command(f"tune {using['knobs']}")
         elif step.show and step.show not in _MEASURING:
-            deque(call(step.show, lab, using), 0)
+            _run_silently(call(step.show, lab, using))
         self._settle(step)
 
-    def _write_in_vain(self, step: Step) -> None:
-        """Let the writes of a step reach the leader's log, and give them up."""
-        before = _entries(self._lab.cluster.frame())
-        deque(call(step.show, self._lab, step.using | {"wait_s": SENT_S}), 0)
+    def _write_without_answer(self, step: Step) -> None:
+        """Send a step's writes, stop waiting for their answers, and wait until they are in a log."""
+        before = _total_entries(self._lab.cluster.frame())
+        _run_silently(call(step.show, self._lab, step.using | {"wait_s": SENT_S}))
         wanted = before + len(step.using["colours"])
-        self._lab.wait_for(lambda frame: _entries(frame) >= wanted, UNANSWERED_S)
+        self._lab.wait_for(lambda frame: _total_entries(frame) >= wanted, UNANSWERED_S)
 
     def _settle(self, step: Step) -> None:
         """Let elections and commits end, as they do while people read."""
         if step.logs or step.messages or step.show == "outage":
             with contextlib.suppress(WaitTimeoutError):  # the statements decide whether it matters
-                self._lab.wait_for(_is_settled, self._patience_s)
+                self._lab.wait_for(_is_settled, self._timeout_s)
 
     def _command(self, line: str) -> None:
         self._run(CommandLine.parse(line))
 
     def _run(self, line: CommandLine) -> None:
+        """Run a command in the fastest way that has the same effect. A read-only command is skipped."""
         lab, command = self._lab, line.shared
-        if _LOOKING.match(line.text):
+        if _READ_ONLY.match(line.text):
             return
         if lab.shape is not None and isinstance(command, Query) and command.wait:
             lab.wait_for(command.wait)
@@ -153,23 +163,34 @@ class _Replay:
             return
         lab.check_interrupt()
         # At full speed, a node that starts would campaign before its leader has connected.
-        holds = lab.is_hurried and command.verb.name == "start" and not lab.cluster.frame().held()
-        if holds:
+        needs_hold = (
+            lab.is_hurried and command.verb.name == "start" and not lab.cluster.frame().held()
+        )
+        if needs_hold:
             lab.cluster.act(HOLD, "all")
         lab.cluster.act(command.verb.name, command.selector, seed=None, **command.options)
-        if holds:
+        if needs_hold:
             lab.cluster.act("net-release", "all")
 
 
-def _is_short(step: Step) -> bool:
+def _run_silently(output: Iterable[str]) -> None:
+    """Run a generator of output to its end, and discard the lines."""
+    for _ in output:
+        pass
+
+
+def _expects_no_answer(step: Step) -> bool:
+    """Tell whether a step's write has so short a timeout that it is meant to fail."""
     return bool(step.using.get("wait_s", PATIENCE_S) <= UNANSWERED_S)
 
 
-def _entries(frame: ClusterFrame) -> int:
+def _total_entries(frame: ClusterFrame) -> int:
+    """Return the sum of the last log indexes of all nodes."""
     return sum(state.last for part in frame.nodes if (state := part.group()))
 
 
 def _is_settled(frame: ClusterFrame) -> bool:
+    """Tell whether waiting would change nothing: the cluster is stuck, or all connected nodes follow one leader and have caught up."""
     if frame.held() or frame.lacks_quorum():
         return True
     if len(frame.claimants()) != 1 or frame.is_leader_cut_off():

@@ -47,7 +47,7 @@ class CommandLine:
 
     @classmethod
     def parse(cls, line: str) -> Self:
-        """Read a line. If it is wrong, the real program says why."""
+        """Read a command line. An invalid one is kept as text, so that the real program can report the error."""
         try:
             shared = parse_command(line)
         except CommandError:
@@ -55,11 +55,15 @@ class CommandLine:
         return cls(line.removeprefix("raftdeck "), shared)
 
     def needs_player(self, names: Collection[str]) -> bool:
-        """Tell whether it has another meaning in a scenario than in a shell."""
+        """Tell whether only the scenario player can run this command as the lesson means it.
+
+        That is a fault that refers to one of the `names` of steps, or that the real command would end by default.
+        """
         if not isinstance(fault := self.shared, Fault):
             return False
-        has_name = any(term in names for term in fault.terms)
-        return has_name or bool(fault.verb.options.get("for_ms") and not fault.for_ms)
+        refers_to_step = any(term in names for term in fault.terms)
+        has_default_duration = bool(fault.verb.options.get("for_ms") and not fault.for_ms)
+        return refers_to_step or has_default_duration
 
 
 class LabStage(Stage):
@@ -95,5 +99,5 @@ class LabStage(Stage):
 
     @override
     def _default_duration(self, verb: Action, step: Step) -> Options:
-        """A killed node stays down however long the class talks."""
+        """Give a fault no duration unless it needs one, so that a killed node stays down while the class talks."""
         return super()._default_duration(verb, step) if verb.options["for_ms"] else {}

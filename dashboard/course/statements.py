@@ -19,41 +19,47 @@ _MARKED: Final = re.compile(r"\[\[(n(?:\d|obody)[^\[\]]*)\]\]")
 
 
 def _leader(frame: ClusterFrame, _: NodeFrame | None) -> str:
+    """Say which node leads."""
     return "nobody leads" if frame.leader() is None else f"n{frame.leader()} leads"
 
 
-def _process(_: ClusterFrame, part: NodeFrame | None) -> str:
-    assert part is not None
+def _process(_: ClusterFrame, node_frame: NodeFrame | None) -> str:
+    """Say whether a node runs, is frozen or is down."""
+    assert node_frame is not None
     words = {ProcessState.RUNNING: "runs", ProcessState.FROZEN: "is frozen"}
-    return f"n{part.node} {words.get(part.process.state, 'is down')}"
+    return f"n{node_frame.node} {words.get(node_frame.process.state, 'is down')}"
 
 
-def _log_end(_: ClusterFrame, part: NodeFrame | None) -> str:
-    assert part is not None
-    state = part.group()
+def _log_end(_: ClusterFrame, node_frame: NodeFrame | None) -> str:
+    """Say in which term a node's log ends."""
+    assert node_frame is not None
+    state = node_frame.group()
     term = state.log[-1] if state and state.log else "–"
-    return f"n{part.node}'s log ends in term {term}"
+    return f"n{node_frame.node}'s log ends in term {term}"
 
 
-def _commit(_: ClusterFrame, part: NodeFrame | None) -> str:
-    assert part is not None
-    state = part.group()
+def _commit(_: ClusterFrame, node_frame: NodeFrame | None) -> str:
+    """Say whether a node has committed its last entry."""
+    assert node_frame is not None
+    state = node_frame.group()
     if state is None:
-        return f"n{part.node} has no status"
-    return (
-        f"n{part.node} has {('not ' if state.commit < state.last else '')}committed its last entry"
-    )
+        return f"n{node_frame.node} has no status"
+    verb = "has not" if state.commit < state.last else "has"
+    return f"n{node_frame.node} {verb} committed its last entry"
 
 
-def _vote(frame: ClusterFrame, part: NodeFrame | None) -> str:
-    assert part is not None
-    return f"n{part.node} is {'a' if part.node in frame.voters() else 'no'} voter"
+def _vote(frame: ClusterFrame, node_frame: NodeFrame | None) -> str:
+    """Say whether a node is a voter."""
+    assert node_frame is not None
+    return f"n{node_frame.node} is {'a' if node_frame.node in frame.voters() else 'no'} voter"
 
 
-def _follows(_: ClusterFrame, part: NodeFrame | None) -> str:
-    assert part is not None
-    state = part.group() if part.fresh else None
-    return f"n{part.node} is {'a' if state and state.role == 'follower' else 'not a'} follower"
+def _follows(_: ClusterFrame, node_frame: NodeFrame | None) -> str:
+    """Say whether a node is a follower."""
+    assert node_frame is not None
+    state = node_frame.group() if node_frame.fresh else None
+    is_follower = state is not None and state.role == "follower"
+    return f"n{node_frame.node} is {'a' if is_follower else 'not a'} follower"
 
 
 _FORMS: Final[Mapping[str, Callable[[ClusterFrame, NodeFrame | None], str]]] = {
@@ -81,44 +87,52 @@ def statements(text: str) -> tuple[str, ...]:
 
 
 def unmarked(text: str) -> str:
-    """Return a text as people read it."""
+    """Return a text without the double brackets around its statements."""
     return _MARKED.sub(r"\1", text)
 
 
-def _truth(statement: str, frame: ClusterFrame) -> str | None:
-    """Describe a frame in the form of a statement. None: a late status hides what is true."""
+def _actual(statement: str, frame: ClusterFrame) -> str | None:
+    """Return what the frame shows about a statement's subject, in the statement's form; None if the status is late."""
     for form, describe in _FORMS.items():
-        if not (found := re.fullmatch(form, statement)):
+        if not (match := re.fullmatch(form, statement)):
             continue
-        if not found.groups():
+        if not match.groups():
             return None if frame.is_leader_unknown() else describe(frame, None)
-        part = next((x for x in frame.nodes if str(x.node) == found[1]), None)
-        if part is None:
-            return f"there is no n{found[1]}"
+        node_frame = next((node for node in frame.nodes if str(node.node) == match[1]), None)
+        if node_frame is None:
+            return f"there is no n{match[1]}"
         needs_status = describe not in (_process, _vote)
-        return None if needs_status and part.node in frame.late() else describe(frame, part)
+        return (
+            None
+            if needs_status and node_frame.node in frame.late()
+            else describe(frame, node_frame)
+        )
     return statement
 
 
 def corrections(stated: Iterable[str], frame: ClusterFrame) -> list[str]:
     """Return what is true in place of each statement that a frame proves false."""
-    return [truth for x in stated if (truth := _truth(x, frame)) and truth != x]
+    return [
+        actual
+        for statement in stated
+        if (actual := _actual(statement, frame)) and actual != statement
+    ]
 
 
-def await_truth(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[str, ...]:
+def await_statements(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[str, ...]:
     """Wait until the statements of a text hold, and return them. Raises `CommandError`."""
-    stated, truth = statements(text), list[str]()
+    stated, objections = statements(text), list[str]()
 
     def holds(frame: ClusterFrame) -> bool:
-        truth[:] = corrections(stated, frame)
-        if any(_truth(x, frame) is None for x in stated):
-            truth.append("a status is late")
-        return not truth
+        objections[:] = corrections(stated, frame)
+        if any(_actual(statement, frame) is None for statement in stated):
+            objections.append("a status is late")
+        return not objections
 
     if stated:
         try:
             lab.wait_for(holds, timeout_s)
         except WaitTimeoutError:
-            why = f"the lesson would say that {', '.join(stated)}, but {', '.join(truth)}. {ADVICE}"
+            why = f"the lesson would say that {', '.join(stated)}, but {', '.join(objections)}. {ADVICE}"
             raise CommandError(Exit.FAILED, why) from None
     return stated

@@ -36,17 +36,18 @@ _STYLES: Final[dict[Tone, dict[str, object]]] = {
 
 def paragraphs(text: str, width: int) -> Iterator[list[str]]:
     """Yield the lines of each paragraph. A paragraph that is indented keeps its lines: it has commands or a table."""
-    for part in filter(str.strip, unmarked(text).strip("\n").split("\n\n")):
-        if part.startswith("  "):
-            wrap = folded if _COLUMN_GAP.search(part) else continued
-            yield [row for line in part.splitlines() for row in wrap(line, width)]
+    for paragraph in filter(str.strip, unmarked(text).strip("\n").split("\n\n")):
+        if paragraph.startswith("  "):
+            wrap = folded if _COLUMN_GAP.search(paragraph) else continued
+            yield [row for line in paragraph.splitlines() for row in wrap(line, width)]
         else:
-            yield widths.wrap(" ".join(part.split()), width)
+            yield widths.wrap(" ".join(paragraph.split()), width)
 
 
 def folded(line: str, width: int) -> list[str]:
     """Return a line of output as rows of this width. Later rows are indented more than the first."""
-    indent = " " * min(len(line) - len(line.lstrip(" ")) + 4, width // 2)
+    leading_spaces = len(line) - len(line.lstrip(" "))
+    indent = " " * min(leading_spaces + 4, width // 2)
     return widths.wrap(line, width, indent) or [""]
 
 
@@ -67,13 +68,14 @@ def continued(command: str, width: int) -> list[str]:
 
 
 def choices(step: Step) -> str:
-    """Say what a prediction looks like."""
+    """Return what the learner may type: "a number" with its unit, or the numbered choices."""
     if step.number:
         return f"a number ({step.unit})" if step.unit else "a number"
     return "   ".join(f"[{number}] {choice}" for number, choice in enumerate(step.answers, 1))
 
 
 def _set_history(lines: list[str]) -> None:
+    """Set the lines that the up arrow recalls at a prompt."""
     with contextlib.suppress(ImportError):  # then the arrow keys do not edit the line
         import readline  # importing it changes `input`
 
@@ -125,7 +127,7 @@ class Learner:
         self.show(line)
 
     def draw(self, frame: ClusterFrame, unknown: frozenset[str]) -> None:
-        """Print the stage."""
+        """Print the picture of the cluster, without the terms that are still `unknown`."""
         from dashboard.presenter.history import History
         from dashboard.presenter.pages.messages.page import Traffic
         from dashboard.presenter.pages.ring.page import ring_page
@@ -143,11 +145,8 @@ class Learner:
     def progress(self, line: str) -> None:
         """Replace the line of progress, if a terminal shows it."""
         if sys.stderr.isatty() and (line or self._has_progress):
-            click.echo(
-                f"\r\x1b[K{click.style(widths.head(line, self._width), dim=True)}",
-                nl=False,
-                err=True,
-            )
+            dimmed = click.style(widths.head(line, self._width), dim=True)
+            click.echo(f"\r\x1b[K{dimmed}", nl=False, err=True)  # erase the line first
             self._has_progress = bool(line)
 
     def predict(self, step: Step) -> str | None:
@@ -155,11 +154,8 @@ class Learner:
         self.say(step.ask, "question")
         if not self._waits:
             return None
-        click.echo(
-            "\n".join(
-                folded(f"Type {choices(step)}" if step.number else choices(step), self._width)
-            )
-        )
+        instruction = f"Type {choices(step)}" if step.number else choices(step)
+        click.echo("\n".join(folded(instruction, self._width)))
         while typed := self.read("your prediction> "):
             if (predicted := prediction_of(typed, step)) is not None:
                 click.echo()
@@ -178,12 +174,12 @@ class Learner:
         self._end_output()
         if self._waits:
             self.read("Enter: continue · q: quit> ")
-            click.echo("\x1b[A\x1b[K", nl=False)
+            click.echo("\x1b[A\x1b[K", nl=False)  # cursor up, and erase the prompt
 
     def exercise(self, lab: Lab, text: str = "", earlier: str = "") -> None:
         """Run the commands that the learner types, until an empty line.
 
-        ↑ recalls those of the exercise's `text`. If it has none, ↑ recalls those of the `earlier` texts.
+        The up arrow recalls the commands in the exercise's `text`, or else those in the `earlier` texts.
         """
         if not self._waits:
             return
@@ -221,6 +217,7 @@ class Learner:
         return typed
 
     def _end_output(self) -> None:
+        """Clear the progress line, and end a block of command output with an empty line."""
         self.progress("")
         if self._is_in_output:
             click.echo()

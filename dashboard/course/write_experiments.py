@@ -30,11 +30,11 @@ def write_time(lab: Lab, command: str) -> Iterator[str]:
         return frame.unix_ms > start_ms and bool(frame.write_time and frame.write_time.at_client)
 
     frame = lab.wait_for(is_measured)
-    time = frame.write_time
-    assert time is not None
+    breakdown = frame.write_time
+    assert breakdown is not None
     after = figures_of(frame) if measured.after else ()
-    lab.measured.append(measured._replace(after=after, write_time=time))
-    yield from (str(time), f"bottleneck: {time.verdict}", *disturbance(frame))
+    lab.measured.append(measured._replace(after=after, write_time=breakdown))
+    yield from (str(breakdown), f"bottleneck: {breakdown.verdict}", *disturbance(frame))
 
 
 def figures_of(frame: ClusterFrame) -> Reading:
@@ -44,7 +44,9 @@ def figures_of(frame: ClusterFrame) -> Reading:
     history.add(frame)
     writes, _, p99, *others = reading(history, frame.unix_ms)
     # The p99 covers another time than the samples do, so it may contradict them.
-    return writes, latency, p99 if p99 and p99 >= latency else None, *others
+    if not p99 or p99 < latency:
+        p99 = None
+    return writes, latency, p99, *others
 
 
 EXPERIMENTS: Final = (write_time,)

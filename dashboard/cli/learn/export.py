@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dashboard.screen.film import Film
 
 SIDE_MAX: Final = 1_000
-"""Cells of a film: more is a slip of the finger."""
+"""Cells of a film: a larger number is a typing error."""
 PAST_MS: Final = 120_000
 """The past that charts show: at most 120 s."""
 STARTING_MS: Final = 5_000
@@ -41,7 +41,7 @@ OTHER_SUFFIXES: Final = frozenset({
 """Formats that `export` does not write. Any further suffix, such as that of `mktemp`, promises no format."""
 
 
-class _Part(NamedTuple):
+class _TimeRange(NamedTuple):
     """What `--at` and `--until` choose, in unix ms. None: the option is not given."""
 
     zero_ms: int
@@ -52,6 +52,7 @@ class _Part(NamedTuple):
     until_ms: int | None
 
     def has(self, unix_ms: int) -> bool:
+        """Tell whether a time lies between `--at` and `--until`."""
         return (self.at_ms or 0) <= unix_ms <= (self.until_ms or unix_ms)
 
 
@@ -135,14 +136,16 @@ def export(**options: Any) -> None:
         )
     [(kind, path)] = targets.items()
     _check_suffix(kind, path)
-    check_output(path, EXPORT, _inputs(options["run"]) if path.is_file() else ())
+    check_output(path, EXPORT, _input_files(options["run"]) if path.is_file() else ())
     if kind == "scenario":
         _write_scenario(path, options)
         return
     if kind == "jsonl":
         _write_frames(path, options)
         return
-    theme = "" if options["mono"] else "light" if options["light"] else "dark"
+    theme = "light" if options["light"] else "dark"
+    if options["mono"]:
+        theme = ""
     film = _film(theme, options)
     if kind == "svg":
         _write_picture(path, _screens(film, options), theme or "mono", options["hz"])
@@ -151,19 +154,28 @@ def export(**options: Any) -> None:
 
 
 def _check_suffix(kind: str, path: Path) -> None:
+    """Refuse a file name whose suffix promises another format than `kind`."""
     suffix = path.suffix.lower()
-    if suffix in OTHER_SUFFIXES or FORMATS.get(suffix, kind) != kind:
-        right = path.with_suffix(next(x for x in FORMATS if FORMATS[x] == kind))
-        other = f"use --{FORMATS[suffix]}" if suffix in FORMATS else "convert it afterwards"
-        why = f"--{kind} {path}: this option does not write {suffix} files; name it {right}, or {other}"
-        raise CommandError(Exit.USAGE, why)
+    if suffix in FORMATS and FORMATS[suffix] != kind:
+        advice = f"use --{FORMATS[suffix]}"
+    elif suffix in OTHER_SUFFIXES:
+        advice = "convert it afterwards"
+    else:
+        return
+    fitting_suffix = next(known for known, option in FORMATS.items() if option == kind)
+    raise CommandError(
+        Exit.USAGE,
+        f"--{kind} {path}: this option does not write {suffix} files;"
+        f" name it {path.with_suffix(fitting_suffix)}, or {advice}",
+    )
 
 
 def _film(theme: str, options: dict[str, Any]) -> Film:
+    """Return the renderer that draws recorded frames as dashboard screens. An empty theme has no colours."""
     from dashboard.presenter.view import Size
     from dashboard.screen.film import Film
 
-    size = Size(*_size_of(options["size"]))
+    size = Size(*_parse_size(options["size"]))
     group, ascii_only = options["group"], options["ascii_only"]
     is_loop = options["svg"] is not None and options["until"] is not None
     mode: Mode = "live" if is_loop else "replay"  # a loop is never paused
@@ -171,76 +183,90 @@ def _film(theme: str, options: dict[str, Any]) -> Film:
 
 
 def _write_frames(path: Path, options: dict[str, Any]) -> None:
+    """Write the chosen frames and events as JSON lines."""
     from cluster.emulator.recording.export import documents
 
     with open_recording(options["run"]) as recording:
-        part = _part(recording, options)
-        frames = recording.frames(part.at_ms or 0, part.until_ms or part.span[1])
-        found = documents(frames, (x for x in recording.events() if part.has(x.unix_ms)))
-        _write(path, (json.dumps(document, ensure_ascii=False) for document in found))
+        chosen = _time_range(recording, options)
+        frames = recording.frames(chosen.at_ms or 0, chosen.until_ms or chosen.span[1])
+        exported = documents(
+            frames, (event for event in recording.events() if chosen.has(event.unix_ms))
+        )
+        _write(path, (json.dumps(document, ensure_ascii=False) for document in exported))
 
 
 def _write_scenario(path: Path, options: dict[str, Any]) -> None:
+    """Write the recorded faults and knob changes as a scenario for `raftdeck test`."""
     from cluster.testing.chaos.scenario.files import as_short_toml
     from cluster.testing.chaos.scenario.recorded import recorded_scenario
 
     with open_recording(options["run"]) as recording:
-        part = _part(recording, options)
-        scenario = recorded_scenario(recording, part.at_ms or part.zero_ms, part.until_ms)
+        chosen = _time_range(recording, options)
+        scenario = recorded_scenario(recording, chosen.at_ms or chosen.zero_ms, chosen.until_ms)
     if scenario.changes:
         note(scenario.changes)
     _write(path, as_short_toml(scenario).splitlines())
 
 
 def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
+    """Write the chosen frames as a terminal animation (asciicast)."""
     from cluster.emulator.recording import cast
 
     draw = cast.plain_picture if options["plain"] else film
-    width, height = _size_of(options["size"])
+    width, height = _parse_size(options["size"])
     with open_recording(options["run"]) as recording:
         shape = cast.Film(width, height, recording.header.name, options["idle_s"])
-        part = _part(recording, options)
-        first = _wind(film, recording, part.span, part.at_ms or part.span[0])
-        later = recording.thinned(round(1000 / options["hz"]), first.unix_ms, part.until_ms)
-        events = (x for x in recording.events() if part.has(x.unix_ms))
-        _write(path, cast.cast(later, events, shape, draw))
+        chosen = _time_range(recording, options)
+        first = _advance_to(film, recording, chosen.span, chosen.at_ms or chosen.span[0])
+        frames = recording.thinned(round(1000 / options["hz"]), first.unix_ms, chosen.until_ms)
+        events = (event for event in recording.events() if chosen.has(event.unix_ms))
+        _write(path, cast.cast(frames, events, shape, draw))
 
 
 def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
     """Return the screen at `--at`, or those from there to `--until`."""
     with open_recording(options["run"]) as recording:
-        _, span, at_ms, until_ms = _part(recording, options)
+        _, span, at_ms, until_ms = _time_range(recording, options)
         if until_ms is None:
             moments = [at_ms or span[1]]
         else:
             moments = _moments(max(span[0], at_ms or 0), max(span[0], until_ms), options)
         screens, seen_ms = list[tuple["Row", ...]](), -1
         for moment in moments:
-            frame = _wind(film, recording, span, moment, seen_ms)
+            frame = _advance_to(film, recording, span, moment, seen_ms)
             screens.append(screens[-1] if frame.unix_ms == seen_ms else film.rows(frame))
             seen_ms = frame.unix_ms
     return screens
 
 
-def _wind(
+def _advance_to(
     film: Film, recording: Recording, span: tuple[int, int], moment_ms: int, seen_ms: int = -1
 ) -> ClusterFrame:
-    """Return the frame of a moment. The film gets the frames before it, which its charts show."""
-    last = recording.frame_at(max(span[0], moment_ms)) or recording.frame_from(span[0])
-    if last is None:
+    """Advance the film to a moment, and return the frame of that moment.
+
+    The film gets the earlier frames that its charts show. It already has those up to `seen_ms`; -1 means none.
+    """
+    target = recording.frame_at(max(span[0], moment_ms)) or recording.frame_from(span[0])
+    if target is None:
         raise CommandError(Exit.UNFIT, f"{recording.path}: its first frames are damaged")
-    past_ms = max(span[0], seen_ms, last.unix_ms - PAST_MS) + 1
-    begin = recording.frames(span[0], min(span[0], last.unix_ms - 1)) if seen_ms < 0 else ()
-    for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
+    if seen_ms < 0:  # a new film also needs the first frame, where its clock begins
+        for frame in recording.frames(span[0], min(span[0], target.unix_ms - 1)):
+            film.pass_by(frame)
+    history_start_ms = max(span[0], seen_ms, target.unix_ms - PAST_MS) + 1
+    for frame in recording.frames(history_start_ms, target.unix_ms - 1):
         film.pass_by(frame)
-    return last
+    return target
 
 
-def _part(recording: Recording, options: dict[str, Any]) -> _Part:
+def _time_range(recording: Recording, options: dict[str, Any]) -> _TimeRange:
     """Read `--at` and `--until`, and refuse a moment that the recording does not have."""
     from cluster.emulator.status.narrator import clock_text
 
-    at_ms, until_ms, run = _clock("at", options), _clock("until", options), options["run"]
+    at_ms, until_ms, run = (
+        _parse_moment("at", options),
+        _parse_moment("until", options),
+        options["run"],
+    )
     if until_ms is not None and until_ms <= (at_ms or 0):
         raise CommandError(
             Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
@@ -257,23 +283,29 @@ def _part(recording: Recording, options: dict[str, Any]) -> _Part:
                 f"--{name} {options[name]}: the recording begins at {clock_text(first_ms, zero_ms)} and"
                 f" ends at {clock_text(end_ms, zero_ms)}; choose a moment from: raftdeck replay {shlex.quote(run)}",
             )
-    return _Part(zero_ms, span, *(None if x is None else zero_ms + x for x in (at_ms, until_ms)))
+    return _TimeRange(
+        zero_ms=zero_ms,
+        span=span,
+        at_ms=None if at_ms is None else zero_ms + at_ms,
+        until_ms=None if until_ms is None else zero_ms + until_ms,
+    )
 
 
-def _clock(name: str, options: dict[str, Any]) -> int | None:
+def _parse_moment(name: str, options: dict[str, Any]) -> int | None:
     """Read an option as milliseconds on the clock of the event list."""
     from cluster.emulator.status.narrator import clock_ms
 
     text = options[name]
-    found = None if text is None else clock_ms(text)
-    if text is not None and (found is None or "-" in text):
+    moment_ms = None if text is None else clock_ms(text)
+    if text is not None and (moment_ms is None or "-" in text):
         raise CommandError(
             Exit.USAGE, f"--{name} {text!r}: write minutes:seconds, as 1:05.5, or 65s"
         )
-    return found
+    return moment_ms
 
 
 def _moments(first_ms: int, last_ms: int, options: dict[str, Any]) -> list[int]:
+    """Return the time of each screen of an animated picture, at the rate `--hz`."""
     moments = range(first_ms, last_ms + 1, round(1000 / options["hz"]))
     if len(moments) > SCREENS_MAX:
         raise CommandError(
@@ -285,6 +317,7 @@ def _moments(first_ms: int, last_ms: int, options: dict[str, Any]) -> list[int]:
 
 
 def _write_picture(path: Path, screens: list[tuple[Row, ...]], theme: str, hz: float) -> None:
+    """Write screens as an SVG picture, which is animated if there are several."""
     from dashboard.screen.svg import animation_of
 
     text = animation_of(screens, theme, "raftdeck", hz=hz)
@@ -293,20 +326,21 @@ def _write_picture(path: Path, screens: list[tuple[Row, ...]], theme: str, hz: f
         note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
 
 
-def _size_of(text: str) -> tuple[int, int]:
+def _parse_size(text: str) -> tuple[int, int]:
     """Read the size of a terminal, as 120x36."""
     width, _, height = text.partition("x")
     if not (width.isdigit() and height.isdigit()):
         raise CommandError(Exit.USAGE, f"--size {text!r}: write it as 120x36")
-    found = int(width), int(height)
-    if not 1 <= min(found) <= max(found) <= SIDE_MAX:
+    size = int(width), int(height)
+    if not 1 <= min(size) <= max(size) <= SIDE_MAX:
         raise CommandError(
             Exit.USAGE, f"--size {text}: columns and rows must be from 1 to {SIDE_MAX:,}"
         )
-    return found
+    return size
 
 
 def _write(path: Path, lines: Iterable[str]) -> None:
+    """Write lines to the output, and report their number."""
     count = 0
     with open_output(path, EXPORT, tell=note) as file:
         for line in lines:
@@ -315,7 +349,8 @@ def _write(path: Path, lines: Iterable[str]) -> None:
     note(f"{count:,} lines: {path}")
 
 
-def _inputs(run: str) -> list[Path]:
+def _input_files(run: str) -> list[Path]:
+    """Return the recording's files, which the export must not overwrite."""
     with open_recording(run) as recording:
         return [recording.path, Path(f"{recording.path}-wal")]
 

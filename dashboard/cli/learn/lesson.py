@@ -110,7 +110,7 @@ def lesson_command(
 
     if name and name.endswith(".py"):
         options = {**flags, "data": data, "copy": copy, "start": start}
-        return _script(name, words, {key for key, value in options.items() if value})
+        return _run_script(name, words, {key for key, value in options.items() if value})
     if words:
         why = f"unexpected {words[0]!r}: give one NAME; only a chaos script takes options after --"
         raise CommandError(Exit.USAGE, why)
@@ -118,13 +118,13 @@ def lesson_command(
         if name is not None or data is not None or start or any(flags.values()):
             raise CommandError(Exit.USAGE, "--copy takes no NAME and no other option")
         return _copy(copy)
-    if sum(flags[one] for one in ("listing", "printing", "auto", "present", "slides")) > 1:
+    if sum(flags[mode] for mode in ("listing", "printing", "auto", "present", "slides")) > 1:
         raise CommandError(
             Exit.USAGE, "give only one of --list, --slides, --print, --auto and --present"
         )
     outline = _outline(name, start, flags) if start or flags["slides"] else []
     if flags["slides"]:
-        click.echo("\n".join(f"{at:>2}  {text}" for at, text in enumerate(outline, 1)))
+        click.echo("\n".join(f"{number:>2}  {text}" for number, text in enumerate(outline, 1)))
         return Exit.HELD
     if flags["printing"] or flags["present"]:
         if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
@@ -136,26 +136,31 @@ def lesson_command(
             return _present(name, data, start, light=flags["light"], large=flags["large"])
         click.echo(source_of(name), nl=False)
         return Exit.HELD
-    waits = sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
+    is_interactive = (
+        sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
+    )
     lessons = lesson_list.lessons_of("all" if name is None else name)
-    is_choice = name is None or name in tracks()
-    if flags["listing"] or (name is None and not waits and not flags["auto"]):
+    offers_choice = name is None or name in tracks()
+    if flags["listing"] or (name is None and not is_interactive and not flags["auto"]):
         return _list(lessons, name, flags)
     _check_commands(lessons, name or "all")
-    learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
-    choice = lesson_list.chosen(name, learner, _require)
+    learner, answers_by_lesson = Learner(waits=is_interactive), dict[str, list["Answer"]]()
+    chosen_lessons = lesson_list.chosen(name, learner, _require_extras)
     with (
         contextlib.suppress(LeftError),
         contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
     ):
-        for lesson in choice if is_choice and waits else lessons:
-            _take(lesson, learner, data, taken.setdefault(lesson.name, []), start)
+        for lesson in chosen_lessons if offers_choice and is_interactive else lessons:
+            _take_lesson(
+                lesson, learner, data, answers_by_lesson.setdefault(lesson.name, []), start
+            )
     if flags["as_json"]:
-        _print_answers(lessons, taken)
-    return _judge([answer for found in taken.values() for answer in found])
+        _print_answers(lessons, answers_by_lesson)
+    return _exit_code([answer for answers in answers_by_lesson.values() for answer in answers])
 
 
 def _list(lessons: Sequence[Lesson], name: str | None, flags: dict[str, bool]) -> int:
+    """Print the lessons as JSON, the full list for `--list`, or else the overview of the tracks."""
     from dashboard.cli.learn import lesson_list
 
     if flags["as_json"]:
@@ -167,46 +172,54 @@ def _list(lessons: Sequence[Lesson], name: str | None, flags: dict[str, bool]) -
     return Exit.HELD
 
 
-def _print_answers(lessons: Sequence[Lesson], taken: dict[str, list[Answer]]) -> None:
+def _print_answers(lessons: Sequence[Lesson], answers_by_lesson: dict[str, list[Answer]]) -> None:
+    """Print the answers as JSON, by the name of each lesson or part."""
     answers = {
-        key: [asdict(answer) for answer in found]
+        part_name: [asdict(answer) for answer in part_answers]
         for lesson in lessons
-        for key, found in _by_part(lesson, taken[lesson.name]).items()
+        for part_name, part_answers in _by_part(lesson, answers_by_lesson[lesson.name]).items()
     }
     print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
 
 
-def _script(name: str, words: tuple[str, ...], given: set[str]) -> int:
-    """Print a chaos script, or become it. A file of this name comes first, except for printing."""
+def _run_script(name: str, words: tuple[str, ...], given_flags: set[str]) -> int:
+    """Print a chaos script, or replace this process by it.
+
+    A local file wins over a shipped script of the same name, except with `--print`.
+    """
     from dashboard.course.catalogue import SCRIPTS, chaos_scripts, find
 
-    if given not in (set(), {"auto"}, {"printing"}):
+    if given_flags not in (set(), {"auto"}, {"printing"}):
         why = f"{name} is a chaos script; it takes either --auto or --print, and its own options after --"
         raise CommandError(Exit.USAGE, why)
-    is_stock = name in chaos_scripts() and ("printing" in given or not os.path.isfile(name))
-    path = SCRIPTS / name if is_stock else find(name)
-    if "printing" in given:
+    is_shipped = name in chaos_scripts() and ("printing" in given_flags or not os.path.isfile(name))
+    path = SCRIPTS / name if is_shipped else find(name)
+    if "printing" in given_flags:
         click.echo(path.read_bytes(), nl=False)
         return Exit.HELD
     if b"Stage" not in path.read_bytes():
         why = f"{name} is not a chaos script, because it does not use Stage; see: raftdeck docs lessons"
         raise CommandError(Exit.USAGE, why)
-    words += ("--auto",) if given else ()
-    python = [sys.executable, "-P"] if is_stock else [sys.executable]  # -P skips _environment.py
+    if "auto" in given_flags:
+        words += ("--auto",)
+    python = [sys.executable, "-P"] if is_shipped else [sys.executable]  # -P skips _environment.py
     return os.execv(sys.executable, [*python, str(path.absolute()), *words])
 
 
 def _by_part(lesson: Lesson, answers: list[Answer]) -> dict[str, list[Answer]]:
-    """Return the answers of a lesson that ran to its end, under the names of its parts."""
-    askers, name = [], lesson.name
+    """Group the answers of a completed lesson by the name of the part that asked each question."""
+    part_of_question = []
+    part_name = lesson.name
     for step in lesson.step:
-        name = step.part.name if step.part else name
+        if step.part:
+            part_name = step.part.name
         if step.ask:
-            askers.append(name)
-    found: dict[str, list[Answer]] = {piece.name: [] for piece in lesson.pieces()}
-    for name, answer in zip(askers[len(askers) - len(answers) :], answers, strict=True):
-        found.setdefault(name, []).append(answer)
-    return found
+            part_of_question.append(part_name)
+    skipped = len(part_of_question) - len(answers)  # --from skips the first questions
+    grouped: dict[str, list[Answer]] = {piece.name: [] for piece in lesson.pieces()}
+    for part_name, answer in zip(part_of_question[skipped:], answers, strict=True):
+        grouped.setdefault(part_name, []).append(answer)
+    return grouped
 
 
 def _outline(name: str | None, start: int | None, flags: dict[str, bool]) -> list[str]:
@@ -229,6 +242,7 @@ def _outline(name: str | None, start: int | None, flags: dict[str, bool]) -> lis
 
 
 def _copy(which: str) -> int:
+    """Write an example node into the current directory, and print what to do with it next."""
     from dashboard.course.own_raft import EXAMPLES, copy
 
     path = copy(which, Path())
@@ -236,16 +250,19 @@ def _copy(which: str) -> int:
     if which in EXAMPLES:
         note(f"its lesson: raftdeck lesson {'gossip' if which == 'gossip' else 'quorums'}")
         return Exit.HELD
-    build, program = (
-        (f"go build {path} && ", path.stem) if path.suffix == ".go" else ("", path.name)
-    )
+    build = ""
+    program = path.name
+    if path.suffix == ".go":
+        build = f"go build {path} && "
+        program = path.stem
     note(f"test its first stage: {build}raftdeck test raft-election --bin ./{program}")
     return Exit.HELD
 
 
-def _take(
+def _take_lesson(
     lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer], start: int | None
 ) -> None:
+    """Play one lesson in the terminal. It appends to `answers` one by one, so that an error loses none."""
     from dashboard.course.player import play
     from dashboard.course.progress import left_at, note_slide
 
@@ -286,34 +303,36 @@ def _present(name: str, data: Path | None, start: int | None, *, light: bool, la
     lessons = lessons_of(name)
     _check_commands(lessons, name)
     for lesson in lessons:
-        _require(lesson)
+        _require_extras(lesson)
     require_terminal(f"raftdeck lesson {name} --auto")
-    room, shown, is_track = Room(), _Shown(start), len(lessons) > 1
+    room, session, is_track = Room(), _Session(start), len(lessons) > 1
     with single_keys(), contextlib.suppress(LeftError):
         for number, lesson in enumerate(lessons, 1):
-            way_on = ""
+            next_hint = ""
             if is_track:
-                way_on = "n: next lesson" if number < len(lessons) else "n: end the track"
+                next_hint = "n: next lesson" if number < len(lessons) else "n: end the track"
                 click.clear()
                 room.say(f"Lesson {number} of {len(lessons)}")
             if lesson.cluster is None:
-                _present_in_terminal(lesson, data, room, shown, way_on)
+                _present_in_terminal(lesson, data, room, session, next_hint)
             else:
                 room.say(lesson.title, "heading")
                 note("starting …")
-                _present_on_dashboard(lesson, data, shown, way_on, light=light, large=large)
-    for number, answer in enumerate(shown.answers, 1):
+                _present_on_dashboard(lesson, data, session, next_hint, light=light, large=large)
+    for number, answer in enumerate(session.answers, 1):
         if not answer.is_expected:
             note(f"Question {number} had an unexpected result: {answer.question} {answer}")
-    for failed, error in shown.errors.items():
+    for lesson_name, error in session.errors.items():
         if not is_track or not isinstance(error, CommandError):
             raise error
-        note(f"Error: the lesson {failed} ended early: {error}")
-    return shown.code or (Exit.FAILED if shown.errors else _judge(shown.answers))
+        note(f"Error: the lesson {lesson_name} ended early: {error}")
+    if session.code:
+        return session.code
+    return Exit.FAILED if session.errors else _exit_code(session.answers)
 
 
 @dataclass(slots=True)
-class _Shown:
+class _Session:
     """Where presented lessons begin, and their results. `code` is the exit code of the last dashboard."""
 
     start: int | None = None
@@ -323,21 +342,28 @@ class _Shown:
 
 
 def _present_in_terminal(
-    lesson: Lesson, data: Path | None, room: Room, shown: _Shown, way_on: str
+    lesson: Lesson, data: Path | None, room: Room, session: _Session, next_hint: str
 ) -> None:
+    """Present a lesson without a cluster. `next_hint` is empty unless it is part of a track, which survives an error."""
     try:
-        _take(lesson, room, data, shown.answers, shown.start)
+        _take_lesson(lesson, room, data, session.answers, session.start)
     except CommandError as error:
-        if not way_on:
+        if not next_hint:
             raise
-        shown.errors[lesson.name] = error
+        session.errors[lesson.name] = error
         room.say(f"The lesson ends here: {error}", "warning")
-    if way_on:
-        room.pause(way_on)
+    if next_hint:
+        room.pause(next_hint)
 
 
 def _present_on_dashboard(
-    lesson: Lesson, data: Path | None, shown: _Shown, way_on: str, *, light: bool, large: bool
+    lesson: Lesson,
+    data: Path | None,
+    session: _Session,
+    next_hint: str,
+    *,
+    light: bool,
+    large: bool,
 ) -> None:
     """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
     from dashboard.course.progress import left_at, note_slide
@@ -345,40 +371,40 @@ def _present_on_dashboard(
     from dashboard.screen.slide_show import SlideShow
 
     question = "its data will be removed, but its recording and your place are kept"
-    start, reached = shown.start or left_at(lesson) or 1, partial(note_slide, lesson)
+    start, reached = session.start or left_at(lesson) or 1, partial(note_slide, lesson)
     with (
         _recorded(lesson) as keep,
         _lab(lesson, data, start, keep=keep) as lab,
-        SlideShow(lesson, lab, way_on=way_on, start=start, reached=reached) as slides,
+        SlideShow(lesson, lab, way_on=next_hint, start=start, reached=reached) as slides,
         live_controller(
             lab.cluster.run_dir, slides=slides, leave_question=question, large=large
         ) as controller,
     ):
-        if start > 1 and shown.start is None:
+        if start > 1 and session.start is None:
             controller.say(f"you left this lesson at slide {start}; J lists all slides")
-        shown.code = run_app(controller, look_of(light=light, data_dir=lab.cluster.spec.data_dir))
-    shown.answers += slides.answers
+        session.code = run_app(controller, look_of(light=light, data_dir=lab.cluster.spec.data_dir))
+    session.answers += slides.answers
     if slides.error is not None:
-        shown.errors[lesson.name] = slides.error
-    if shown.code or not slides.is_finished:
+        session.errors[lesson.name] = slides.error
+    if session.code or not slides.is_finished:
         raise LeftError
 
 
 @contextlib.contextmanager
 def _recorded(lesson: Lesson) -> Iterator[Callable[[Path], None]]:
-    """Give the function that keeps a cluster's recording, and say afterwards where they are."""
+    """Yield the function that saves a cluster's recording. At the end, print where the recordings are."""
     from dashboard.course.recordings import Presentation
 
-    kept = Presentation(lesson.name)
+    presentation = Presentation(lesson.name)
     try:
-        yield kept.keep
+        yield presentation.keep
     finally:
-        for problem in kept.problems:
+        for problem in presentation.problems:
             note(f"WARNING: {problem}")
-        for path in kept.files:
+        for path in presentation.files:
             note(f"recording: {path}")
-        if kept.files:
-            run = shlex.quote(str(kept.files[-1]))
+        if presentation.files:
+            run = shlex.quote(str(presentation.files[-1]))
             note(f"list its moments: raftdeck replay {run}")
             note(f"make a handout: raftdeck export {run} --svg handout.svg")
 
@@ -392,46 +418,49 @@ def _lab(
     *,
     keep: Callable[[Path], None] = lambda _: None,
 ) -> Iterator[Lab]:
-    """Give a lab that is gone afterwards, also if the terminal is closed."""
+    """Yield a lab for the lesson from slide `start` on, and remove it afterwards.
+
+    SIGHUP acts like Ctrl-C meanwhile, so that closing the terminal also cleans up.
+    """
     from cluster.bench.harness import running
     from dashboard.cli.measure.execution import scratch
     from dashboard.course.lab import DISK_BYTES, Lab
     from dashboard.course.restore import origin
 
-    _require(lesson)
-    before = signal.signal(signal.SIGHUP, signal.default_int_handler)
+    _require_extras(lesson)
+    shape = lesson.cluster
+    if start > 1:
+        _, shape = origin(lesson, start)
+    previous_handler = signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
         with (
             scratch(data) as directory,
             running(directory, DISK_BYTES, warn),
-            Lab(
-                directory,
-                origin(lesson, start)[1] if start > 1 else lesson.cluster,
-                hurried=start > 1,
-                keep=keep,
-            ) as lab,
+            Lab(directory, shape, hurried=start > 1, keep=keep) as lab,
         ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
                 warn(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
             yield lab
     finally:
-        signal.signal(signal.SIGHUP, before)
+        signal.signal(signal.SIGHUP, previous_handler)
 
 
 def _check_commands(lessons: Sequence[Lesson], name: str) -> None:
-    """Check the commands of a single lesson. A track has only those of the course, which the tests check."""
+    """Check the commands of a single lesson before it starts. Tracks have only shipped lessons, which the tests check."""
     from dashboard.cli.learn.lesson_commands import check_commands
 
     if len(lessons) == 1:
         check_commands(lessons[0], name, click.get_current_context().find_root().command)
 
 
-def _require(lesson: Lesson) -> None:
+def _require_extras(lesson: Lesson) -> None:
+    """Raise `CommandError` if the lesson needs an extra of the package that is not installed."""
     from cluster.emulator.spec import require_extra
 
     for extra in lesson.needs:
         require_extra(extra)
 
 
-def _judge(answers: Sequence[Answer]) -> int:
+def _exit_code(answers: Sequence[Answer]) -> int:
+    """Return the exit code: 1 if any experiment gave a result that its lesson does not expect."""
     return Exit.HELD if all(answer.is_expected for answer in answers) else Exit.FAILED

@@ -32,24 +32,28 @@ def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
     """Raise `UsageError` for the first command that `program` would refuse. `where` names the lesson."""
     names = set[str]()
     for number, step in enumerate(lesson.step, 1):
-        names = set() if step.part or step.cluster else names
+        if step.part or step.cluster:  # the names of earlier steps end here
+            names = set()
+        usable_names = names | {IT} if step.when else names
         for key, line in _commands(step):
-            if problem := _problem(line, lesson, program, names | {IT} if step.when else names):
+            if problem := _problem(line, lesson, program, usable_names):
                 text = f"{where}: step {number}: {key} = {line!r}: {problem}"
                 if key != "replay":
                     raise UsageError(text)
                 note(f"WARNING: {text}")  # only a restore runs it, so the lesson can still work
-        names |= {step.name} - {""}
+        if step.name:
+            names.add(step.name)
         if step.show == "edit" and f"{SOURCE}/" in step.using["file"]:
             return  # later commands run a changed raftdeck, which may have other verbs
 
 
 def _commands(step: Step) -> Iterator[tuple[str, str]]:
+    """Yield each command of a step, with the TOML key under which it stands."""
     for key, lines in (("before", step.before), ("do", step.do), ("replay", step.replay or ())):
         yield from ((key, line) for line in lines)
-    for key, verb in (("fault", ""), ("command", ""), ("knobs", "tune ")):
+    for key, prefix in (("fault", ""), ("command", ""), ("knobs", "tune ")):
         if key in step.using:
-            yield f"using.{key}", verb + step.using[key]
+            yield f"using.{key}", prefix + step.using[key]
 
 
 def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str]) -> str:
@@ -61,11 +65,8 @@ def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str])
             action.checked({name: given[name] for name in action.options if name in given})
             if lesson.cluster and "cluster" not in given:  # the parts of a recipe have any names
                 _check_selectors(action, given, names)
-                if (
-                    action.options.get("for_ms")
-                    and "for_ms" not in given
-                    and not CommandLine.parse(line).shared
-                ):
+                ends_by_default = action.options.get("for_ms") and "for_ms" not in given
+                if ends_by_default and not CommandLine.parse(line).shared:
                     return "with these options, the fault would end by itself; add --for"
         elif verb == "tune":
             read_changes({name: given[key] for name in KNOBS if (key := f"knob_{name}") in given})
@@ -84,30 +85,31 @@ def _parsed(
     name: str = "raftdeck",
     parent: click.Context | None = None,
 ) -> tuple[str, dict[str, Any]]:
-    """Return the verb, as in "node kill", and the words of each parameter that is given."""
+    """Parse a command line without running it. Return its verb, as in "node kill", and the given parameters."""
     ctx = click.Context(command, parent, name, **command.context_settings)
     if not isinstance(command, click.Group):
         words = respelled(path_of(ctx), ctx, words)
-    values, rest, seen = command.make_parser(ctx).parse_args(list(words))
-    if any({"--help", "--version"} & set(parameter.opts) for parameter in seen):
+    values, rest, parameters_used = command.make_parser(ctx).parse_args(list(words))
+    if any({"--help", "--version"} & set(parameter.opts) for parameter in parameters_used):
         return "", {}
     if isinstance(command, click.Group):
         if not rest and command.invoke_without_command:
             return "", {}
         if not rest:
             ctx.fail(f"a verb is missing; choose from: {', '.join(command.list_commands(ctx))}")
-        found, below, rest = command.resolve_command(ctx, rest)
-        assert below is not None
-        return _parsed(below, rest, found or "", ctx)
+        subcommand_name, subcommand, rest = command.resolve_command(ctx, rest)
+        assert subcommand is not None
+        return _parsed(subcommand, rest, subcommand_name or "", ctx)
     if rest:
         ctx.fail(extra_arguments(command, rest))
-    given = {key: x for key, x in values.items() if isinstance(x, str | tuple | list)}
+    given = {key: value for key, value in values.items() if isinstance(value, str | tuple | list)}
     if not any("*" in word for word in words):  # a pattern stands for any number of words
         _check_values(ctx, given)
     return path_of(ctx), given
 
 
 def _check_values(ctx: click.Context, given: dict[str, Any]) -> None:
+    """Raise click's error for a missing parameter, or for a value of the wrong type. Paths are not checked."""
     for parameter in ctx.command.params:
         value = given.get(parameter.name or "")
         if value is None and parameter.required and not parameter.envvar:
@@ -117,9 +119,12 @@ def _check_values(ctx: click.Context, given: dict[str, Any]) -> None:
 
 
 def _check_selectors(action: Action, given: dict[str, Any], known: set[str]) -> None:
-    names = ["selector", *(name for name in SELECTING if name in action.options)]
-    for term in re.findall(r"[^,\s]+", ",".join(given.get(name, "") for name in names)):
-        if not is_selector(term.removeprefix("-")) and term.removeprefix("-") not in known:
+    """Raise `UsageError` for a word that is neither a node selector nor one of the `known` names of steps."""
+    parameters = ["selector", *(name for name in SELECTING if name in action.options)]
+    selectors = ",".join(given.get(parameter, "") for parameter in parameters)
+    for term in re.findall(r"[^,\s]+", selectors):
+        name = term.removeprefix("-")  # a minus excludes nodes
+        if not is_selector(name) and name not in known:
             raise UsageError(
                 f"{term!r} is not a selector{choices(term, [*known, 'n3', *list(SELECTORS)[1:]])}"
             )

@@ -41,9 +41,10 @@ def show_lessons(where: str) -> None:
             click.secho(f"{name:<14}{tracks()[name].title}", bold=True)
         lessons = lessons_of(name)
         for lesson in lessons:
-            click.echo(f"  {'done' if is_finished(lesson, done) else '':<6}{_row(lesson)}")
+            mark = "done" if is_finished(lesson, done) else ""
+            click.echo(f"  {mark:<6}{_row(lesson)}")
             for part in lesson.parts:
-                mark = "done" if {lesson.name, part.name} & done else ""
+                mark = "done" if lesson.name in done or part.name in done else ""
                 click.echo(
                     f"  {mark:<8}{widths.ljust(part.name, 19)}{part.minutes:>2} min  {part.title}"
                 )
@@ -55,12 +56,13 @@ def show_lessons(where: str) -> None:
 
 
 def _row(lesson: Lesson) -> str:
+    """Return a lesson's line in a list. A star marks a lesson with a cluster."""
     mark = "*" if lesson.cluster else " "
     return f"{widths.ljust(lesson.name, 20)}{mark}{lesson.minutes:>2} min  {lesson.title}"
 
 
 def print_lessons(lessons: Sequence[Lesson]) -> None:
-    """Print the list as JSON. Under "lessons" each part counts as a lesson, and under "course" it does not."""
+    """Print the lessons, tracks and scripts as JSON. "course" lists whole lessons, and "lessons" lists their parts."""
     done = finished()
 
     def row(lesson: Lesson) -> dict[str, Any]:
@@ -82,9 +84,9 @@ def print_lessons(lessons: Sequence[Lesson]) -> None:
         {
             "schema": "raftdeck.lessons/1",
             "course": [
-                row(one)
-                | {"parts": [part.name for part in one.parts], "done": is_finished(one, done)}
-                for one in lessons
+                row(lesson)
+                | {"parts": [part.name for part in lesson.parts], "done": is_finished(lesson, done)}
+                for lesson in lessons
             ],
             "lessons": [row(piece) for piece in pieces],
             "tracks": [track_row(name) for name in tracks()],
@@ -105,7 +107,7 @@ def chosen(
     else:
         show_lessons(track)
     lessons, taken = lessons_of(track or "all"), set[str]()
-    names, place = [lesson.name for lesson in lessons], 0
+    names, position = [lesson.name for lesson in lessons], 0
     default: Lesson | None = next_of(lessons, finished()) or lessons[0]
     while default is not None:
         typed = learner.read(f"Enter: {default.name} · LESSON · TRACK · l: list · q: quit> ")
@@ -124,5 +126,6 @@ def chosen(
         click.echo()
         yield lesson
         taken.add(lesson.name)
-        place = names.index(lesson.name) if lesson.name in names else place
-        default = next_of(lessons[place:], finished() | taken)
+        if lesson.name in names:
+            position = names.index(lesson.name)
+        default = next_of(lessons[position:], finished() | taken)

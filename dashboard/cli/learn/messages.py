@@ -75,15 +75,17 @@ def messages(**options: Any) -> None:
     for batch in _batches(options):
         records = filtered(batch, nodes, kinds, options["group"])
         printed += sum(record.kind != GAP for record in records)
-        for line in _lines(records if options["as_json"] else named(records, names), options):
+        if not options["as_json"]:
+            records = named(records, names)
+        for line in _lines(records, options):
             click.echo(line)
     if not printed:
         note("no such message is recorded; appends and heartbeats are recorded only while watched")
 
 
 def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
-    """Return the nodes as records store them."""
-    words = [name for each in given for name in each.split(",")]
+    """Check the values of `--node`, and return the names under which records store these nodes."""
+    words = [name for value in given for name in value.split(",")]
     for name in words:
         if not (name.isascii() and len(name) <= 10 and name.removeprefix("n").isdecimal()):
             raise UsageError(f"--node {name!r}: give the name of a node, such as n2")
@@ -91,9 +93,10 @@ def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
 
 
 def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
+    """Check and return the values of `--kind`. A user's own nodes may have any kinds of message."""
     from cluster.emulator.status.raft_messages import check_kinds
 
-    kinds = [kind for each in options["kinds"] for kind in each.split(",")]
+    kinds = [kind for value in options["kinds"] for kind in value.split(",")]
     if kinds and not node_kind.names_messages:
         check_kinds(kinds, "--kind")
     return kinds
@@ -117,6 +120,7 @@ def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
 
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
+    """Return the records from the chosen source: one batch, or an endless series with `--follow`."""
     from cluster.emulator.local import LocalCluster
 
     if options["seed"] is not None:
@@ -133,23 +137,27 @@ def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
     return followed(feed.take)
 
 
-def _simulated(story: str, profile: str | None) -> list[MessageRecord]:
+def _simulated(seed_or_file: str, profile: str | None) -> list[MessageRecord]:
+    """Run a seed or a stored schedule in the simulator, and return its messages."""
     from cluster.testing.sim.campaigns.campaign import SeedFailure
     from cluster.testing.sim.record import messages_of
     from cluster.testing.sim.world.plan import DEFAULT_PROFILE, PROFILES
     from dashboard.cli.testing.sim import plan_of
 
-    found = [each for each in PROFILES if each == (profile or DEFAULT_PROFILE)]
-    if not found:
+    profiles = [name for name in PROFILES if name == (profile or DEFAULT_PROFILE)]
+    if not profiles:
         raise UsageError(f"--profile {profile!r} is unknown; choose from: {', '.join(PROFILES)}")
-    outcome, records = messages_of(plan_of(story, found[0]))
+    outcome, records = messages_of(plan_of(seed_or_file, profiles[0]))
     if isinstance(outcome, SeedFailure):
         note(f"the run ends with a failure: {outcome.text}")
     return records
 
 
 def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRecord]]:
-    """Yield new records in the order of time, each when its fate has had time to become known."""
+    """Poll `take`, and yield its records in the order of time.
+
+    Each record is held back for `SETTLE_US`, so that it can show whether its message arrived.
+    """
     from cluster.emulator.status.messages import merged
 
     waiting: list[MessageRecord] = []
@@ -162,16 +170,20 @@ def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRe
 
 
 def _lines(records: list[MessageRecord], options: dict[str, Any]) -> Iterator[str]:
+    """Yield a line for each record, as JSON or as text. Text folds repeated messages, unless `--unfold` is given."""
     from cluster.emulator.status.messages import MessageRow, fold
 
     if options["as_json"]:
-        yield from (json.dumps({"schema": "raftdeck.message/1"} | r.encode()) for r in records)
+        yield from (
+            json.dumps({"schema": "raftdeck.message/1"} | record.encode()) for record in records
+        )
         return
-    for row in [MessageRow((r,)) for r in records] if options["unfold"] else fold(records):
+    rows = [MessageRow((record,)) for record in records] if options["unfold"] else fold(records)
+    for row in rows:
         first = row.first
         moment = datetime.fromtimestamp(first.at_us / 1e6, UTC)
         if moment.year > 1970:  # virtual time begins at 0, and has no time zone
             moment = moment.astimezone()
         group = f"group {first.group}: " if first.group and not row.folded else ""
-        name = f" ({first.id})" if first.fate == "held" else ""
-        yield f"{moment:%H:%M:%S.%f}  {group}{row.text}{name}"
+        held_id = f" ({first.id})" if first.fate == "held" else ""
+        yield f"{moment:%H:%M:%S.%f}  {group}{row.text}{held_id}"

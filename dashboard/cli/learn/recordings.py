@@ -60,6 +60,7 @@ def replay(run: str, speed: float, group: int, as_json: bool) -> None:
 
 
 def _print_summary(recording: Recording, lines: list[str]) -> None:
+    """Print the JSON output of `replay`."""
     print_json(
         {
             "schema": "raftdeck.replay/1",
@@ -74,7 +75,7 @@ def _print_summary(recording: Recording, lines: list[str]) -> None:
 
 
 def _paced(lines: Iterable[tuple[int, str]], speed: float) -> Iterator[str]:
-    """Yield the lines at the pace at which they came to be, times `speed`."""
+    """Yield each line after the delay that it had in the recording, divided by `speed`. Speed 0 does not wait."""
     last_ms = None
     for unix_ms, line in lines:
         if speed and last_ms is not None:
@@ -109,16 +110,17 @@ def runs() -> None:
 
 
 def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
+    """Return the cluster's name, its data directory and the summary for each run of one cluster, or of all."""
     from cluster.common.files.known import known_clusters
     from cluster.emulator.recording.reader import list_recordings
 
     if cluster is not None:
-        place = find_place(cluster)[0]
-        return [(cluster, place, run) for run in list_recordings(place)]
+        data_dir = find_place(cluster)[0]
+        return [(cluster, data_dir, run) for run in list_recordings(data_dir)]
     found = []
-    for name, place in known_clusters():
+    for name, data_dir in known_clusters():
         try:
-            found += [(name, place, run) for run in list_recordings(place)]
+            found += [(name, data_dir, run) for run in list_recordings(data_dir)]
         except CommandError as error:
             note(f"left out: {error}")
     return found
@@ -133,7 +135,12 @@ def ls(cluster: str | None, as_json: bool) -> None:
 
     found = _all_runs(cluster)
     if as_json:
-        print_json({"schema": "raftdeck.runs/1", "runs": [_described(*each) for each in found]})
+        print_json(
+            {
+                "schema": "raftdeck.runs/1",
+                "runs": [_run_document(name, data_dir, run) for name, data_dir, run in found],
+            }
+        )
         return
     if not found:
         note("nothing is recorded; a cluster records unless it is started with --no-record")
@@ -141,19 +148,20 @@ def ls(cluster: str | None, as_json: bool) -> None:
     rows = [
         [
             f"{name}@{run.number}",
-            _moment(run.header.started_unix_ms),
+            _utc_text(run.header.started_unix_ms),
             f"{run.bytes / 1e6:.1f}",
-            str(place),
+            str(data_dir),
         ]
-        for name, place, run in found
+        for name, data_dir, run in found
     ]
     click.echo(aligned(["RUN", "BEGAN (UTC)", "MB", "DATA"], rows, frozenset({"MB"})))
 
 
-def _described(name: str, place: Path, run: RunSummary) -> dict[str, Any]:
+def _run_document(name: str, data_dir: Path, run: RunSummary) -> dict[str, Any]:
+    """Return one run for the JSON output of `runs ls`."""
     return {
         "run": f"{name}@{run.number}",
-        "data_dir": str(place),
+        "data_dir": str(data_dir),
         "cluster_id": run.header.cluster_id,
         "started_unix_ms": run.header.started_unix_ms,
         "bytes": run.bytes,
@@ -161,7 +169,7 @@ def _described(name: str, place: Path, run: RunSummary) -> dict[str, Any]:
     }
 
 
-def _moment(unix_ms: int) -> str:
+def _utc_text(unix_ms: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(unix_ms / 1000))
 
 
@@ -191,7 +199,7 @@ def show(run: str, as_json: bool) -> None:
     seconds = 0.0 if span is None else (span[1] - span[0]) / 1000
     click.echo(
         f"{document['cluster']}@{document['run']}: {seconds:,.1f} s from"
-        f" {_moment(span[0] if span else 0)} UTC, {document['frames']:,} frames"
+        f" {_utc_text(span[0] if span else 0)} UTC, {document['frames']:,} frames"
     )
     for kind, count in kinds.items():
         click.echo(f"  {count:>6,}  {kind}")
@@ -210,27 +218,27 @@ def prune(cluster: str, keep: int, as_json: bool) -> None:
     from cluster.emulator.recording.schema import RECORDING_DIRECTORY
     from cluster.emulator.recording.writer import delete_recordings
 
-    place, chosen = find_place(cluster)
-    if chosen is not None:
+    data_dir, run_number = find_place(cluster)
+    if run_number is not None:
         raise CommandError(
             Exit.USAGE, f"{cluster}: cannot remove a single run; give the cluster, and --keep N"
         )
-    if place.name == RECORDING_DIRECTORY:
-        place = place.parent
-    if not place.is_dir():
-        raise CommandError(Exit.USAGE, f"{place}: give a cluster or its data directory")
-    found = list_recordings(place)
-    if FileLock.is_held(place / DATA_LOCK_FILE):
-        keep = max(1, keep)
-    doomed = found[: len(found) - keep] if keep < len(found) else []
-    delete_recordings(doomed)
-    freed = sum(run.bytes for run in doomed)
+    if data_dir.name == RECORDING_DIRECTORY:
+        data_dir = data_dir.parent
+    if not data_dir.is_dir():
+        raise CommandError(Exit.USAGE, f"{data_dir}: give a cluster or its data directory")
+    recorded = list_recordings(data_dir)
+    if FileLock.is_held(data_dir / DATA_LOCK_FILE):
+        keep = max(1, keep)  # the cluster runs, and writes the newest recording
+    old_runs = recorded[: max(0, len(recorded) - keep)]
+    delete_recordings(old_runs)
+    freed = sum(run.bytes for run in old_runs)
     if as_json:
-        kept = len(found) - len(doomed)
-        document = {"removed": len(doomed), "kept": kept, "freed_bytes": freed}
+        kept = len(recorded) - len(old_runs)
+        document = {"removed": len(old_runs), "kept": kept, "freed_bytes": freed}
         print_json({"schema": "raftdeck.pruned/1"} | document)
     else:
-        click.echo(f"removed {len(doomed)} of {len(found)} runs, {freed / 1e6:.1f} MB")
+        click.echo(f"removed {len(old_runs)} of {len(recorded)} runs, {freed / 1e6:.1f} MB")
 
 
 replay.help = cleandoc(replay.help or "").replace("{run_help}", RUN_HELP)

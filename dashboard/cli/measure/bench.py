@@ -39,7 +39,10 @@ BENCHES: Final[dict[str, LazyVerb]] = {}
 
 def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., int]], Verb]:
     """Declare a bench. An example is the arguments of this bench, or a whole command."""
-    lines = [x if x.startswith("raftdeck") else f"raftdeck bench {name} {x}" for x in examples]
+    lines = [
+        example if example.startswith("raftdeck") else f"raftdeck bench {name} {example}"
+        for example in examples
+    ]
 
     def declare(function: Callable[..., int]) -> Verb:
         BENCHES[name] = LazyVerb(__name__, function.__name__, summary)
@@ -120,14 +123,23 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     from cluster.bench.replication.page import sections
     from cluster.bench.replication.run import PARTS, PARTS_ON_RAY, ReplicationBench
 
-    usual = ("goals",) if options["quick"] else PARTS_ON_RAY if options["on"] else PARTS
-    chosen = options["parts"] + (("hardware",) if options["rows"] else ())
-    options["parts"] = (chosen or usual) + (("peers",) if peers else ())
+    chosen = options["parts"]
+    if options["rows"]:
+        chosen += ("hardware",)
+    if chosen:
+        options["parts"] = chosen
+    elif options["quick"]:
+        options["parts"] = ("goals",)
+    else:
+        options["parts"] = PARTS_ON_RAY if options["on"] else PARTS
+    if peers:
+        options["parts"] += ("peers",)
     if options["duration"] and "hardware" not in chosen:
         raise UsageError("--duration needs --only hardware or --row")
-    of_others = ("nodes", "rounds", "seconds", "quick")
-    if set(options["parts"]) == {"hardware"} and (name := next(filter(options.get, of_others), "")):
-        raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
+    if set(options["parts"]) == {"hardware"}:
+        for name in ("nodes", "rounds", "seconds", "quick"):
+            if options.get(name):
+                raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
     if "writers" in chosen:
         options |= {"writer_nodes": options["nodes"], "writer_counts": options["outstanding"]}
     if options["value_bytes"] and "matrix" not in options["parts"]:
@@ -223,8 +235,8 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
     if emulated:
         if dash or programs:
             raise UsageError("--emulated has no --dash or --programs; for charts, add --html FILE")
-        short = {"nodes": (3, 5), "rounds": 1}
-        return execute(EmulatedPaperBench, emulated_paper_sections, options, quick=short)
+        quick_defaults = {"nodes": (3, 5), "rounds": 1}
+        return execute(EmulatedPaperBench, emulated_paper_sections, options, quick=quick_defaults)
     if programs:
         if dash or any(options[name] for name in ("nodes", "rounds", "seconds")):
             note("--programs ignores --dash, --nodes, --rounds and --seconds")
@@ -432,8 +444,8 @@ def dlog_command(*, emulated: bool, **options: Any) -> int:
     if emulated:
         if options["parts"] or options["on"]:
             raise UsageError("--emulated has no parts, and runs here; leave out --only and --on")
-        short = {"nodes": (5,), "rounds": 2}
-        return execute(machines.EmulatedDlogBench, machines.sections, options, quick=short)
+        quick_defaults = {"nodes": (5,), "rounds": 2}
+        return execute(machines.EmulatedDlogBench, machines.sections, options, quick=quick_defaults)
     if options["on"] and not options["parts"]:
         options["parts"] = ("speed", "leader", "quorums", "split")
     return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5, "least_s": 0})
@@ -569,9 +581,14 @@ def wal_command(*, peers: bool, batching: bool = False, **options: Any) -> int:
     if batching:
         from cluster.bench.replication import batching as queueing
 
-        others = {"core": "core", "rounds": "rounds", "policies": "policy", "library": "library"}
-        if given := [flag for name, flag in others.items() if options.pop(name)]:
-            raise UsageError(f"--{given[0]} does not apply to --batching")
+        flag_by_option = {
+            "core": "core",
+            "rounds": "rounds",
+            "policies": "policy",
+            "library": "library",
+        }
+        if conflicting := [flag for name, flag in flag_by_option.items() if options.pop(name)]:
+            raise UsageError(f"--{conflicting[0]} does not apply to --batching")
         return execute(queueing.BatchingBench, queueing.sections, options, quick={"seconds": 3})
     return execute(WalBench, sections, options, quick={"quick": True, "rounds": 3})
 
@@ -590,8 +607,8 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
     from cluster.bench.dashboard.run import DashboardBench, sections
 
     if lab:
-        short = {"keys": 40, "rounds": 3, "round_s": 4.0}
-        return execute(laboratory.LabBench, laboratory.sections, options, quick=short)
+        quick_defaults = {"keys": 40, "rounds": 3, "round_s": 4.0}
+        return execute(laboratory.LabBench, laboratory.sections, options, quick=quick_defaults)
     quick = {"full_s": 3.0, "window_s": 8.0, "keys": 40, "rounds": 3, "round_s": 4.0}
     return execute(DashboardBench, sections, options, quick=quick)
 

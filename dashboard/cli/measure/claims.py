@@ -51,7 +51,13 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @data_option
 @json_option
 def claims_command(
-    source: str, *, run: bool, out: Path | None, markdown: Path | None, as_json: bool, **given: Any
+    source: str,
+    *,
+    run: bool,
+    out: Path | None,
+    markdown: Path | None,
+    as_json: bool,
+    **options: Any,
 ) -> int:
     """Show the claims of the source documents: reproduced, refuted, or why there is no verdict.
 
@@ -65,31 +71,31 @@ def claims_command(
     from cluster.bench.report import commit
     from dashboard.cli.measure.claims_run import Runner, measure_all
 
-    every = claims.table().claim
-    chosen = [claim for claim in every if source.lower() in claim.source.lower()]
+    all_claims = claims.table().claim
+    chosen = [claim for claim in all_claims if source.lower() in claim.source.lower()]
     if not chosen:
-        known = ", ".join(dict.fromkeys(claim.source for claim in every))
+        known = ", ".join(dict.fromkeys(claim.source for claim in all_claims))
         raise CommandError(Exit.USAGE, f"no source has {source!r} in its name; there are: {known}")
-    if not run and (out or given["quick"] or given["data"]):
+    if not run and (out or options["quick"] or options["data"]):
         raise CommandError(Exit.USAGE, "--quick, --out and --data need --run")
-    if run and given["results"]:
+    if run and options["results"]:
         raise CommandError(Exit.USAGE, "--results shows a file; with --run, use --out")
-    if markdown and markdown.resolve() == (out or given["results"] or claims.SHIPPED).resolve():
+    if markdown and markdown.resolve() == (out or options["results"] or claims.SHIPPED).resolve():
         raise CommandError(Exit.USAGE, f"--markdown {markdown} would overwrite the results")
     failures: dict[str, str] = {}
     if run:
         stored = claims.read_results(out) if out and out.exists() else {}
-        wanted = {claim.run: claims.table().run[claim.run] for claim in chosen if claim.run}
-        with progress.showing("measuring"), scratch(given["data"]) as directory:
-            runner = Runner(directory, commit(), given["quick"], note)
-            runs, failures = measure_all(runner, wanted, stored, out)
+        needed_runs = {claim.run: claims.table().run[claim.run] for claim in chosen if claim.run}
+        with progress.showing("measuring"), scratch(options["data"]) as directory:
+            runner = Runner(directory, commit(), options["quick"], note)
+            runs, failures = measure_all(runner, needed_runs, stored, out)
     else:
-        runs = stored = claims.read_results(given["results"] or claims.SHIPPED)
-    found = claims.findings(chosen, runs, failures)
+        runs = stored = claims.read_results(options["results"] or claims.SHIPPED)
+    findings = claims.findings(chosen, runs, failures)
     shown = [
         finding
-        for finding in found
-        if given["verdict"] in (None, finding.outcome.replace(" ", "-"))
+        for finding in findings
+        if options["verdict"] in (None, finding.outcome.replace(" ", "-"))
     ]
     if as_json:
         print_json(claims_page.as_document(shown))
@@ -98,7 +104,9 @@ def claims_command(
         show = click.echo if run or markdown else click.echo_via_pager
         show(claims_page.as_text(shown, width))
     if markdown:
-        page = claims_page.as_markdown(claims.findings(every, stored, {}))
+        page = claims_page.as_markdown(claims.findings(all_claims, stored, {}))
         write_output(markdown, CLAIMS_PAGE, page)
-    is_complete = all(finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in found)
+    is_complete = all(
+        finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in findings
+    )
     return Exit.HELD if is_complete else Exit.UNKNOWN

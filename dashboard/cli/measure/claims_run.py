@@ -64,12 +64,13 @@ class Runner:
         return self._measure(words, quick=quick)
 
     def _measure(self, words: list[str], *, quick: bool) -> Measurement:
+        """Run `raftdeck WORDS --json`, and return its rows with the machine's facts. Raises `CommandError`."""
         command = " ".join(("raftdeck", *words))
         self.say(f"  $ {command}")
         facts, began = {**machine(self.directory), **self.facts, "quick": quick}, time.monotonic()
-        has_data = words[0] != "test" and words[1] not in _WITHOUT_FILES
-        where = ["--data", str(self.directory)] if has_data else []
-        code, output, last_line = self._call([*words, *where, "--json"])
+        takes_data_option = words[0] != "test" and words[1] not in _WITHOUT_FILES
+        data_option = ["--data", str(self.directory)] if takes_data_option else []
+        code, output, last_line = self._call([*words, *data_option, "--json"])
         try:
             document = json.loads(output)
         except ValueError:
@@ -80,14 +81,15 @@ class Runner:
         if code == Exit.FAILED and "ratios" in document:  # a failed scenario may refute a claim
             text = f"`{command}` found a wrong result, so its measurements do not count; run it to see the failed check."
             raise CommandError(Exit.FAILED, text)
-        load = facts.pop("load_before"), round(os.getloadavg()[0], 2)
+        load_before_and_after = facts.pop("load_before"), round(os.getloadavg()[0], 2)
         today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)
+        rows = rows_of(document)
         return Measurement(
-            command, today, self.commit, seconds, load, facts, rows_of(document), EDITION
+            command, today, self.commit, seconds, load_before_and_after, facts, rows, EDITION
         )
 
     def _call(self, words: list[str]) -> tuple[int, bytes, str]:
-        """Return the exit code, the output, and the last line of the progress."""
+        """Run raftdeck, and pass on its stderr as progress. Return the exit code, stdout, and the last line of stderr."""
         with tempfile.TemporaryFile(dir=self.directory) as output:
             # With its own process group, the child gets one signal at a Ctrl-C: ours.
             child = subprocess.Popen(
@@ -99,20 +101,20 @@ class Runner:
                 stderr=subprocess.PIPE,
                 process_group=0,
             )
-            timer, line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
+            timer, last_line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
             assert child.stderr is not None
             try:
                 timer.start()
                 for raw in child.stderr:
-                    line = raw.decode(errors="replace").strip()
-                    self.say(f"    {line}")
+                    last_line = raw.decode(errors="replace").strip()
+                    self.say(f"    {last_line}")
                 child.wait()
             finally:
                 timer.cancel()
                 _end(child)
                 child.stderr.close()
             output.seek(0)
-            return child.returncode, output.read(), line
+            return child.returncode, output.read(), last_line
 
 
 def _end(child: subprocess.Popen[bytes]) -> None:
@@ -122,7 +124,10 @@ def _end(child: subprocess.Popen[bytes]) -> None:
 
 
 def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
-    """Return the claims of a run that only the old measurement covers. A full run loses nothing to a quick one."""
+    """Return the claims of run `name` that the old measurement decides and the new one does not.
+
+    A full measurement may always replace a quick one, so then none counts as lost.
+    """
     if old.is_quick and not new.is_quick:
         return []
     return [
@@ -132,6 +137,17 @@ def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
         and judge(claim, new).verdict is ClaimVerdict.NOT_MEASURED
         and judge(claim, old).verdict is not ClaimVerdict.NOT_MEASURED
     ]
+
+
+def _why_keep_old(name: str, old: Measurement, new: Measurement) -> str:
+    """Return why the stored measurement of a run is better than the new one; empty if it is not."""
+    if lost := lost_claims(name, old, new):
+        return f"this run lacks: {', '.join(lost)}"
+    if new.is_quick and not old.is_quick:
+        return "that run was a full one"
+    if new.lacks_disk and not old.lacks_disk:
+        return "that run used a disk"
+    return ""
 
 
 def measure_all(
@@ -148,16 +164,8 @@ def measure_all(
             kept = f" {out} keeps the earlier result." if name in stored else ""
             runner.say(f"  not measured: {error}{kept}")
             continue
-        if name in stored and (lost := lost_claims(name, stored[name], runs[name])):
-            runner.say(
-                f"  {out} keeps the earlier result, because this run lacks: {', '.join(lost)}"
-            )
-            continue
-        if name in stored and runs[name].is_quick and not stored[name].is_quick:
-            runner.say(f"  {out} keeps the earlier result, because that run was a full one")
-            continue
-        if name in stored and runs[name].lacks_disk and not stored[name].lacks_disk:
-            runner.say(f"  {out} keeps the earlier result, because that run used a disk")
+        if name in stored and (reason := _why_keep_old(name, stored[name], runs[name])):
+            runner.say(f"  {out} keeps the earlier result, because {reason}")
             continue
         stored[name] = runs[name]
         if out:

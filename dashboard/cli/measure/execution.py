@@ -28,8 +28,12 @@ _NO_FIELDS: Final = frozenset({"quick", "data", "as_json", "html", "svg", "open_
 
 def only_given(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options that have a value, without those that this module handles itself."""
-    given = {name: x for name, x in options.items() if x is not False and x not in (None, (), "")}
-    return {name: value for name, value in given.items() if name not in _NO_FIELDS}
+    return {
+        name: value
+        for name, value in options.items()
+        # `is not False` keeps the number 0, which equals False.
+        if name not in _NO_FIELDS and value is not False and value not in (None, (), "")
+    }
 
 
 def execute(
@@ -46,7 +50,8 @@ def execute(
     """
     from cluster.bench.harness import run_bench
 
-    fields = {**(quick if quick and options["quick"] else {}), **only_given(options)}
+    defaults = quick if quick and options["quick"] else {}
+    fields = {**defaults, **only_given(options)}
     with contextlib.ExitStack() as stack:
         if "data" in options:
             fields["directory"] = stack.enter_context(scratch(options["data"]))
@@ -65,12 +70,14 @@ def conclude(report: BenchReport, sections: Sequence[Section], options: Mapping[
         print_json(report.document())
     else:
         text = as_text(sections, shutil.get_terminal_size((200, 0)).columns)
-        click.echo(text if "NO_COLOR" in os.environ else BAR.sub(click.style(r"\1", "green"), text))
+        if "NO_COLOR" not in os.environ:
+            text = BAR.sub(click.style(r"\1", "green"), text)
+        click.echo(text)
         click.echo("\n".join(["", *report.ratio_lines()]))
         note(report.machine_line())
-        if any(one.holds is False and not one.is_check for one in report.ratios):
+        if any(ratio.holds is False and not ratio.is_check for ratio in report.ratios):
             note("Speed depends on the machine, so a missed goal is not an error.")
-    if wrong := [one.name for one in report.ratios if one.is_wrong]:
+    if wrong := [ratio.name for ratio in report.ratios if ratio.is_wrong]:
         note(f"a result is wrong: see {', '.join(wrong)}")
     if path := options.get("html"):
         _write(path, BENCH_REPORT, as_html(report, sections))
@@ -80,13 +87,14 @@ def conclude(report: BenchReport, sections: Sequence[Section], options: Mapping[
 
 
 def _write(path: Path, kind: OutputKind, text: str) -> None:
+    """Write a report file, and print its path."""
     write_output(path, kind, text, tell=note)
     note(f"report: {path}")
 
 
 @contextlib.contextmanager
 def scratch(data: Path | None) -> Iterator[Path]:
-    """Give a new directory below `data` (or the state directory); it is gone afterwards."""
+    """Yield a temporary directory below `data`, or below the state directory, and remove it afterwards."""
     from cluster.common.files.paths import default_data_dir
 
     parent = (data or default_data_dir("x").parent.parent).absolute()

@@ -45,7 +45,10 @@ def numbers_option(name: str, most: int, text: str) -> Decorator:
     """Return an option for numbers with commas between them. Its value is sorted, and has each once."""
 
     def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
-        return () if value is None else tuple(sorted(set(map(number_of, value.split(",")))))
+        if value is None:
+            return ()
+        numbers = {number_of(word) for word in value.split(",")}
+        return tuple(sorted(numbers))
 
     def number_of(word: str) -> int:
         with contextlib.suppress(ValueError):
@@ -77,7 +80,7 @@ def seconds_option(default: str) -> Decorator:
 def read_policies(
     _ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
 ) -> tuple[str, ...]:
-    """Take log policies as `up --wal` does."""
+    """Check that each value is a WAL policy, as `up --wal` takes it, and return the values."""
     from wal.policy import policy_of_text
 
     for text in values:

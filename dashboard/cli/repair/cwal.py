@@ -15,10 +15,10 @@ from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import (
     WatchedFilesystem,
+    as_command_errors,
     hex_option,
     log_directory,
     print_document,
-    told,
 )
 from wal.cwal.convert import from_cwal, to_cwal
 from wal.cwal.format import CwalEntry, CwalStop, LeftoverError
@@ -30,7 +30,7 @@ _FILE: Any = click.Path(exists=True, dir_okay=False)
 
 
 def _check_readable(*paths: str) -> None:
-    """Refuse what has no end or would be waited for: a device or a pipe."""
+    """Refuse devices and pipes, because reading one may block or never end."""
     for path in paths:
         if not (os.path.isfile(path) or os.path.isdir(path)):
             raise CommandError(Exit.USAGE, f"{path}: neither a file nor a directory")
@@ -78,36 +78,37 @@ def convert(
     Format of an entry in a CWal file: u64 length, data, u32 CRC-32 of the data; little endian.
     """
     _check_readable(source, *copies)
-    ours = os.path.isdir(source)
-    if ours and (copies or salvage):
+    is_log = os.path.isdir(source)
+    if is_log and (copies or salvage):
         raise click.UsageError("--copy and --salvage are for a CWal FILE, and the source is a DIR")
-    if not ours and group is not None:
+    if not is_log and group is not None:
         raise click.UsageError("--group is for a DIR, and the source is a CWal FILE")
     target = target.rstrip("/")
-    directory = log_directory(source) if ours else ""
+    directory = log_directory(source) if is_log else ""
     fs = WatchedFilesystem("converting")
-    with told(source):
+    with as_command_errors(source):
         try:
-            if ours:
-                done = to_cwal(fs, directory, target, group)
+            if is_log:
+                conversion = to_cwal(fs, directory, target, group)
             else:
-                done = from_cwal(fs, [source, *copies], target, salvage=salvage)
+                conversion = from_cwal(fs, [source, *copies], target, salvage=salvage)
         except BaseException as error:
             if not isinstance(error, LeftoverError):
                 _remove(f"{target}.partial")
             raise
     document = {"schema": "raftdeck.wal.convert/1", "source": source, "target": target}
-    print_document(document | asdict(done), _conversion_lines, as_json=as_json)
+    print_document(document | asdict(conversion), _conversion_lines, as_json=as_json)
 
 
 def _remove(path: str) -> None:
-    """Take away what a conversion did not finish."""
+    """Remove the file or directory that an unfinished conversion has left."""
     shutil.rmtree(path, ignore_errors=True)
     with suppress(OSError):
         os.unlink(path)
 
 
 def _conversion_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal convert`."""
     what = "records of a log" if document["shape"] == "records" else "entries, data only"
     yield f"converted  {document['source']} to {document['target']}"
     yield f"entries    {document['entries']:,} ({what}), {document['bytes']:,} bytes"
@@ -150,19 +151,26 @@ def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
     stop = CwalStop()
     count = size = 0
     fs = WatchedFilesystem("verifying")
-    with told(paths[0]):
+    with as_command_errors(paths[0]):
         if len(paths) == 1:
             damages: list[dict[str, Any]] = []
             for entry in read_file(fs, paths[0], stop):
-                count, size = count + 1, size + len(entry.data)
+                count += 1
+                size += len(entry.data)
             differing = []
         else:
             with MirrorReader(fs, paths) as mirror:
                 for entry in mirror.entries(stop):
-                    count, size = count + 1, size + len(entry.data)
-                damages = [asdict(each) for each in mirror.damages]
-                differing = [asdict(each) for each in mirror.differing]
-    verdict = "damaged" if stop.damaged or differing else "mended" if damages else "intact"
+                    count += 1
+                    size += len(entry.data)
+                damages = [asdict(damage) for damage in mirror.damages]
+                differing = [asdict(damage) for damage in mirror.differing]
+    if stop.damaged or differing:
+        verdict = "damaged"
+    elif damages:
+        verdict = "mended"
+    else:
+        verdict = "intact"
     document = {
         "schema": "raftdeck.wal.cwal/1",
         "files": list(paths),
@@ -178,6 +186,7 @@ def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
 
 
 def _cwal_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal cwal verify`."""
     verdict = "repairable" if document["verdict"] == "mended" else document["verdict"]
     yield f"{verdict:<10} {', '.join(document['files'])}"
     yield f"entries    {document['entries']:,}, {document['bytes']:,} bytes of data"
@@ -188,8 +197,8 @@ def _cwal_lines(document: Document) -> Iterator[str]:
         yield f"end        byte {document['end']}, the end of the file"
     if rest["resumes"] is not None:
         yield f"continues  a valid entry follows at byte {rest['resumes']}"
-    for each in document["copies_damaged"]:
-        yield f"copy       {each['path']}, byte {each['offset']}: {each['reason']}"
+    for damage in document["copies_damaged"]:
+        yield f"copy       {damage['path']}, byte {damage['offset']}: {damage['reason']}"
 
 
 @verb("dump", example="raftdeck wal cwal dump --hex --limit 3 log.cwal")
@@ -201,7 +210,7 @@ def cwal_dump(paths: tuple[str, ...], limit: int | None, *, as_hex: bool, jsonl:
     """Print one line per entry: its position, size and first bytes."""
     _check_readable(*paths)
     stop, fs = CwalStop(), OsFilesystem()
-    with told(paths[0]):
+    with as_command_errors(paths[0]):
         if len(paths) == 1:
             with closing(read_file(fs, paths[0], stop)) as entries:
                 _dump_entries(entries, limit, as_hex=as_hex, jsonl=jsonl)
@@ -216,6 +225,7 @@ def cwal_dump(paths: tuple[str, ...], limit: int | None, *, as_hex: bool, jsonl:
 def _dump_entries(
     entries: Iterable[CwalEntry], limit: int | None, *, as_hex: bool, jsonl: bool
 ) -> None:
+    """Print up to `limit` entries, as text or as JSON lines."""
     for number, entry in enumerate(entries, 1):
         data = bytes(entry.data[:HEX_BYTES_MAX])
         if jsonl:

@@ -51,7 +51,7 @@ def ledger() -> None:
 @json_option
 def head(**options: Any) -> None:
     """Print the size and the Merkle root of the ledger, signed by the leader. This is always JSON."""
-    print_json({"schema": _SCHEMA, **msgspec.to_builtins(_proven(b"", options).head)})
+    print_json({"schema": _SCHEMA, **msgspec.to_builtins(_fetch_proof(b"", options).head)})
 
 
 @verb("prove", example="raftdeck ledger prove colour --since monday.json")
@@ -62,7 +62,7 @@ def head(**options: Any) -> None:
 @json_option
 def prove(key: str, **options: Any) -> None:
     """Fetch and check the proof that the value of KEY is an entry of the ledger."""
-    proof = _proven(key_of(key), options)
+    proof = _fetch_proof(key_of(key), options)
     entry = proof.entry
     item = unpack_record(entry.data) if entry and entry.data else None
     if entry is None or not isinstance(item, Item) or item.key != key_of(key):
@@ -78,10 +78,10 @@ def prove(key: str, **options: Any) -> None:
         "key": legible(item.key),
         "data": f"{legible(item.value, 100)} (revision {item.mod_revision})",
         "timestamp": f"{entry.timestamp} ms of replicated time",
-        "hash": _text(entry.hash),
-        "link": _text(entry.link),
-        "root": _text(proof.head.root),
-        "signed by": _text(proof.head.public_key),
+        "hash": _base64(entry.hash),
+        "link": _base64(entry.link),
+        "root": _base64(proof.head.root),
+        "signed by": _base64(proof.head.public_key),
         "proven": proven,
     }
     click.echo("\n".join(f"{name:<10} {text}" for name, text in lines.items()))
@@ -101,7 +101,7 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
     entries, and so another root. The entries that two nodes both have must be equal. Ledgers that a change of the
     engine has ended are checked too, but they satisfy --since only while there is no present one.
     """
-    earlier, directories = _earlier(since), list(_directories(cluster))
+    earlier, directories = _read_earlier_head(since), list(_ledger_directories(cluster))
     ledgers: dict[Path, CheckedLedger] = {}
     flaws: dict[Path, str] = {}
     trees: dict[Path, MerkleTree] = {}
@@ -121,22 +121,10 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
             flaws[directory] = str(error)
     is_outdated = False
     if since and earlier:
-        is_past = all(map(_has_ended, directories))
-        misses, is_outdated = _compare(ledgers, earlier, since, is_past=is_past)
+        all_ended = all(map(_has_ended, directories))
+        misses, is_outdated = _check_against_head(ledgers, earlier, since, all_ended=all_ended)
         flaws |= misses
-    found = [
-        {
-            "node": x.parts[-3],
-            "intact": x not in flaws,
-            "text": flaws.get(x) or _describe(x, ledgers[x].tree),
-        }
-        for x in directories
-    ]
-    if as_json:
-        print_json({"schema": _SCHEMA, "ledgers": found})
-    else:
-        for one in found:
-            click.echo(f"{one['node']} {'intact' if one['intact'] else 'DAMAGED'}: {one['text']}")
+    _print_ledgers(directories, ledgers, flaws, as_json=as_json)
     if flaws:
         raise CommandError(
             Exit.FAILED,
@@ -155,48 +143,86 @@ for _command in (head, prove, verify):
     ledger.add_command(_command)
 
 
+def _print_ledgers(
+    directories: list[Path],
+    ledgers: dict[Path, CheckedLedger],
+    flaws: dict[Path, str],
+    *,
+    as_json: bool,
+) -> None:
+    """Print the flaw of each ledger, or its size and root if it is intact."""
+    rows = [
+        {
+            "node": _node_name(directory),
+            "intact": directory not in flaws,
+            "text": flaws.get(directory) or _describe(directory, ledgers[directory].tree),
+        }
+        for directory in directories
+    ]
+    if as_json:
+        print_json({"schema": _SCHEMA, "ledgers": rows})
+        return
+    for row in rows:
+        state = "intact" if row["intact"] else "DAMAGED"
+        click.echo(f"{row['node']} {state}: {row['text']}")
+
+
+def _node_name(directory: Path) -> str:
+    """Return the node that owns a ledger, whose path ends in NODE/ENGINE_DIRECTORY/GROUP."""
+    return directory.parts[-3]
+
+
 def _has_ended(directory: Path) -> bool:
+    """Tell whether a ledger was closed because the cluster switched to another engine."""
     return directory.suffix.startswith(ENDED)
 
 
 def _describe(directory: Path, tree: MerkleTree) -> str:
+    """Return the size and the Merkle root of an intact ledger, in words."""
     ended = f"; it has ended, and is kept as {directory.name}" if _has_ended(directory) else ""
-    return f"{tree.size:,} entries, root {_text(tree.root(tree.size))}{ended}"
+    return f"{tree.size:,} entries, root {_base64(tree.root(tree.size))}{ended}"
 
 
-def _compare(
-    ledgers: dict[Path, CheckedLedger], head: SignedHead, source: Path, *, is_past: bool
+def _check_against_head(
+    ledgers: dict[Path, CheckedLedger], head: SignedHead, source: Path, *, all_ended: bool
 ) -> tuple[dict[Path, str], bool]:
-    """Return the flaws of the nodes that lack a head's entries, and whether only ended ledgers have them.
+    """Check that the ledgers continue an earlier signed head, which was read from `source`.
 
-    A head belongs to one of a node's ledgers. `is_past`: the cluster has no present one.
+    Return the flaws by directory, and whether the head is outdated: only ended ledgers continue it, although
+    the cluster has active ones. With `all_ended`, the cluster has no active ledger, so the ended ones are checked.
     """
-    misses = {}
+    errors = {}
     for directory, ledger in ledgers.items():
         try:
             ledger.require(head, source)
         except (EngineError, OSError) as error:
-            misses[directory] = str(error)
-    holders = ledgers.keys() - misses.keys()
-    if holders and not is_past and all(map(_has_ended, holders)):
+            errors[directory] = str(error)
+    matching = ledgers.keys() - errors.keys()
+    if matching and not all_ended and all(map(_has_ended, matching)):
         return {}, True
-    nodes = {x.parent for x in holders if _has_ended(x) == is_past}
-    return {
-        x: why for x, why in misses.items() if x.parent not in nodes and _has_ended(x) == is_past
-    }, False
+    relevant = {directory for directory in ledgers if _has_ended(directory) == all_ended}
+    # A node has a ledger for each group, and the head belongs to only one of them.
+    matching_nodes = {directory.parent for directory in matching & relevant}
+    flaws = {
+        directory: reason
+        for directory, reason in errors.items()
+        if directory in relevant and directory.parent not in matching_nodes
+    }
+    return flaws, False
 
 
 def _require_same(directory: Path, tree: MerkleTree, others: dict[Path, MerkleTree]) -> None:
     """Raise `EngineError` if two ledgers of a group differ in the entries that both have."""
-    for place, other in others.items():
-        size = min(tree.size, other.size)
-        if place.name == directory.name and tree.root(size) != other.root(size):
+    for other_directory, other_tree in others.items():
+        size = min(tree.size, other_tree.size)
+        if other_directory.name == directory.name and tree.root(size) != other_tree.root(size):
             raise EngineError(
-                f"its first {size:,} entries differ from those of {place.parts[-3]}: one of the two was rewritten"
+                f"its first {size:,} entries differ from those of {_node_name(other_directory)}: one of the two was rewritten"
             )
 
 
-def _directories(cluster: str | None) -> Iterator[Path]:
+def _ledger_directories(cluster: str | None) -> Iterator[Path]:
+    """Yield the directory of every ledger of a running or stopped cluster: ended, damaged and active ones."""
     try:
         data_dir = attach(cluster).spec.data_dir
     except CommandError:
@@ -207,9 +233,9 @@ def _directories(cluster: str | None) -> Iterator[Path]:
     if spec is None:
         raise CommandError(Exit.NO_CLUSTER, f"there is no cluster {cluster!r}; see: raftdeck ls")
     ended = [
-        x
-        for n in spec.node_ids
-        for x in sorted(spec.node_dir(n).glob(f"{ENGINE_DIRECTORY}/*{ENDED}*"))
+        directory
+        for node in spec.node_ids
+        for directory in sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{ENDED}*"))
     ]
     if spec.engine != "ledger" and not ended:
         raise CommandError(Exit.USAGE, f"the engine of {spec.name} is {spec.engine}, not ledger")
@@ -218,10 +244,13 @@ def _directories(cluster: str | None) -> Iterator[Path]:
     if spec.engine == "ledger":
         for node in spec.node_ids:
             yield from sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{DAMAGED}"))
-            yield from (spec.node_dir(node) / ENGINE_DIRECTORY / str(n) for n in range(spec.groups))
+            yield from (
+                spec.node_dir(node) / ENGINE_DIRECTORY / str(group) for group in range(spec.groups)
+            )
 
 
-def _earlier(path: Path | None) -> SignedHead | None:
+def _read_earlier_head(path: Path | None) -> SignedHead | None:
+    """Read the signed head that `--since` names; None without that option."""
     require_extra("engines", "nacl")
     try:
         return None if path is None else read_head(path, content=read_text(path).encode())
@@ -229,8 +258,9 @@ def _earlier(path: Path | None) -> SignedHead | None:
         raise CommandError(Exit.USAGE, str(error)) from None
 
 
-def _proven(key: bytes, options: dict[str, Any]) -> Proof:
-    earlier = _earlier(options["since"])
+def _fetch_proof(key: bytes, options: dict[str, Any]) -> Proof:
+    """Fetch the proof for a key from the cluster, and verify it. Raises `CommandError` if it is invalid."""
+    earlier = _read_earlier_head(options["since"])
     with store_of(attach(options["cluster"]), options["timeout"], "nothing was read") as store:
         proof = store.do(ReadProof(key, earlier.size if earlier else 0)).proof
     assert proof is not None
@@ -239,6 +269,6 @@ def _proven(key: bytes, options: dict[str, Any]) -> Proof:
     return proof
 
 
-def _text(hashed: bytes) -> str:
-    """Return a hash as JSON has it."""
+def _base64(hashed: bytes) -> str:
+    """Return a hash in base64, as the JSON output has it."""
     return b64encode(hashed).decode()

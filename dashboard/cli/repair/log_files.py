@@ -47,6 +47,8 @@ def directories_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _with_cluster(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--cluster`. It is parsed first and kept in the context, because resolving DIR needs it."""
+
     def remember(context: click.Context, _: click.Parameter, cluster: str | None) -> None:
         context.meta["cluster"] = cluster
 
@@ -55,23 +57,31 @@ def _with_cluster(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def directories_of(context: click.Context, words: Sequence[str]) -> list[str]:
-    """Replace selectors by the directories of their nodes. Without --cluster, an existing path wins."""
+    """Return the directories that the arguments name, as paths or as node selectors such as `leader`.
+
+    A word that is both counts as a path, unless --cluster is given.
+    """
     if context.resilient_parsing:
         return list(words)
     from cluster.emulator.status.selectors import is_selector
 
-    is_asked = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
-    found: dict[str, str] = {}
+    has_cluster_flag = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
+    node_by_directory: dict[str, str] = {}  # the node is empty for a word that is a path
     for word in words:
-        if (os.path.lexists(word) and not is_asked) or not all(map(is_selector, word.split(","))):
-            found[word] = ""
+        selectors = word.split(",")
+        is_existing_path = os.path.lexists(word) and not has_cluster_flag
+        if is_existing_path or not all(map(is_selector, selectors)):
+            node_by_directory[word] = ""
             continue
         cluster = context.meta["cluster"] or only_cluster()
-        for term in word.split(","):
-            found |= {_node_directory(cluster, node): node for node in _nodes(cluster, term)}
-    if len(found) == 1 and all(found.values()):
-        note("{1}: {0}".format(*next(iter(found.items()))))
-    return list(found)
+        for selector in selectors:
+            for node in _nodes(cluster, selector):
+                node_by_directory[_node_directory(cluster, node)] = node
+    if len(node_by_directory) == 1:
+        [(directory, node)] = node_by_directory.items()
+        if node:
+            note(f"{node}: {directory}")
+    return list(node_by_directory)
 
 
 def _nodes(cluster: str, selector: str) -> list[str]:
@@ -96,6 +106,7 @@ def _nodes(cluster: str, selector: str) -> list[str]:
 
 
 def _node_directory(cluster: str, node: str) -> str:
+    """Return the data directory of a named node. Raises `CommandError` if it does not exist."""
     from cluster.emulator.spec import load_spec
     from cluster.operate.stored import find_stored
 
@@ -104,13 +115,16 @@ def _node_directory(cluster: str, node: str) -> str:
     if node == "n0" and (spec := load_spec(data_dir)):  # no other name needs an intact spec
         directory = spec.node_dir(spec.names.number(node))
     if not directory.is_dir():
-        there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
-        raise CommandError(Exit.USAGE, f"{data_dir} has no directory of {node}; it has: {there}")
+        existing = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
+        raise CommandError(Exit.USAGE, f"{data_dir} has no directory of {node}; it has: {existing}")
     return str(directory)
 
 
 def log_directory(given: str) -> str:
-    """Return the directory of the log that a person means: `given`, or `wal` in it."""
+    """Return the log directory for a path: its subdirectory `wal` if that exists, or else the path itself.
+
+    Raises `CommandError` with advice if no log is there.
+    """
     fs = OsFilesystem()
     given = given.rstrip("/") or "/"
     inner = f"{given}/wal"
@@ -129,8 +143,11 @@ def log_directory(given: str) -> str:
     except OSError as error:
         hint = "" if "/" in given else "; name a directory, or a node such as n1, leader or down"
         raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}{hint}") from None
-    marks = () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)  # a cluster has a LOCK too
-    if not any(segment_number(name) or spare_number(name) or name in marks for name in names):
+    marker_files = (
+        () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)
+    )  # a cluster has a LOCK too
+    has_segments = any(segment_number(name) or spare_number(name) for name in names)
+    if not has_segments and not any(name in marker_files for name in names):
         if fs.exists(f"{given}/../{LAYOUT_FILE}"):
             raise CommandError(
                 Exit.USAGE, f"{given}: raftdeck cannot read the log of a real server"
@@ -140,7 +157,7 @@ def log_directory(given: str) -> str:
 
 
 @contextmanager
-def told(where: str) -> Iterator[None]:
+def as_command_errors(where: str) -> Iterator[None]:
     """Turn what reading a log may raise into the error of a command.
 
     `where` is named if the error does not say which file it was.
@@ -158,18 +175,18 @@ def told(where: str) -> Iterator[None]:
 
 
 class WatchedFilesystem(OsFilesystem):
-    """The real file system. The progress line says how much was read of it."""
+    """The real file system, which reports the bytes read in the progress line."""
 
-    def __init__(self, what: str) -> None:
-        """`what` is being done."""
+    def __init__(self, activity: str) -> None:
+        """`activity` begins the progress line, as in "verifying"."""
         super().__init__()
-        self._what, self._began, self._bytes = what, time.monotonic(), 0
+        self._activity, self._began, self._bytes = activity, time.monotonic(), 0
         self._has_phases = False
-        progress.step(what)
+        progress.step(activity)
 
     def show(self, text: str) -> None:
-        """Replace the details in the line."""
-        progress.step(f"{self._what}: {text}")
+        """Replace the text after the activity in the progress line."""
+        progress.step(f"{self._activity}: {text}")
 
     @override
     def open_read(self, path: str) -> ReadFile:
@@ -177,12 +194,12 @@ class WatchedFilesystem(OsFilesystem):
         return _WatchedFile(super().open_read(path), self.advance)
 
     def phase(self, text: str) -> None:
-        """Show this from now on instead of the bytes, which mislead if files are read repeatedly."""
+        """Show this text from now on. The count of bytes would mislead if files are read repeatedly."""
         self._has_phases = True
         self.show(text)
 
     def advance(self, count: int) -> None:
-        """Count bytes."""
+        """Count bytes that were read, and show the total and the speed."""
         self._bytes += count
         if not self._has_phases and (seconds := time.monotonic() - self._began):
             megabytes = self._bytes / 1e6

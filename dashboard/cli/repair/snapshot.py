@@ -65,7 +65,7 @@ def save(file: Path, timeout: float, accept_loss: bool, cluster: str | None, as_
     totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.phase)
     backup = Backup(file)
     _print_backup(backup, totals, as_json=as_json)
-    return _judge(backup, accept_loss=accept_loss)
+    return _exit_code(backup, accept_loss=accept_loss)
 
 
 @verb("status", example="raftdeck snapshot status deck.backup --json")
@@ -83,11 +83,14 @@ def status(file: Path, accept_loss: bool, as_json: bool) -> int:
     backup = Backup(file, fs)
     totals = backup.check(show=fs.phase)
     _print_backup(backup, totals, as_json=as_json)
-    return _judge(backup, accept_loss=accept_loss)
+    return _exit_code(backup, accept_loss=accept_loss)
 
 
-def _judge(backup: Backup, *, accept_loss: bool) -> int:
-    """Return the exit code. A job that deletes older backups after a 0 must never lose records by that."""
+def _exit_code(backup: Backup, *, accept_loss: bool) -> int:
+    """Return the exit code: 1 if the backup lacks records, unless the user accepts that.
+
+    A script may delete older backups after exit code 0, and would then lose those records for good.
+    """
     if accept_loss or not backup.logs.manifest.missing:
         return int(Exit.HELD)
     note(
@@ -97,6 +100,7 @@ def _judge(backup: Backup, *, accept_loss: bool) -> int:
 
 
 def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -> None:
+    """Print what a backup contains, and what it lacks."""
     from dataclasses import asdict
 
     spec, manifest = backup.spec, backup.logs.manifest
@@ -110,33 +114,33 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
             "name": spec.name,
             "cluster_id": spec.cluster_id,
             "nodes": nodes,
-            "keys": sum(each.keys for each in totals),
-            "groups": [asdict(each) for each in totals],
+            "keys": sum(group.keys for group in totals),
+            "groups": [asdict(group) for group in totals],
         }
         print_json(document | _logs_document(manifest, manifest.losses))
         return
-    at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
-    keys = sum(each.keys for each in totals)
+    saved_at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
+    keys = sum(group.keys for group in totals)
     state = "readable, but incomplete" if manifest.missing else "intact"
-    click.echo(f"{backup.path}: {state}, {backup.size / 1e6:,.1f} MB, saved {at}")
+    click.echo(f"{backup.path}: {state}, {backup.size / 1e6:,.1f} MB, saved {saved_at}")
     click.echo(f"cluster {spec.name}, {counted(nodes, 'node')}, id {spec.cluster_id}")
-    where = f"revision {totals[0].revision:,}"
+    revisions = f"revision {totals[0].revision:,}"
     if len(totals) > 1:
-        where = (
-            f"{len(totals)} groups, revisions {', '.join(f'{each.revision:,}' for each in totals)}"
-        )
-    own = " (with those of the logs)" if manifest.totals else ""
-    click.echo(f"{counted(keys, 'key')}{own}, {where}")
+        revisions = f"{len(totals)} groups, revisions {', '.join(f'{group.revision:,}' for group in totals)}"
+    remark = " (with those of the logs)" if manifest.totals else ""
+    click.echo(f"{counted(keys, 'key')}{remark}, {revisions}")
     _print_logs(manifest, manifest.losses)
 
 
 def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
+    """Return the JSON fields for the distributed logs and for the lost data."""
     from msgspec import to_builtins
 
     return {"logs": to_builtins(manifest.totals), "not_kept": to_builtins(losses)}
 
 
 def _print_logs(manifest: Manifest, losses: list[Loss]) -> None:
+    """Print the size of each distributed log, and the data that was not kept."""
     for log in manifest.totals:
         archived = f", {counted(log.archived_rows, 'archived row')}" if log.archived_rows else ""
         click.echo(printable(f"log {log.name}: {counted(log.records, 'record')}{archived}"))
@@ -174,44 +178,51 @@ def restore(
     fs = WatchedFilesystem("restoring")
     backup = Backup(file, fs)
     name = name or backup.spec.name
-    place = data.expanduser().absolute() if data else default_data_dir(name)
+    data_dir = data.expanduser().absolute() if data else default_data_dir(name)
     count = len(backup.spec.wanted_voters) if nodes is None else nodes
-    spec = new_cluster(backup.spec, name, place, count)
+    spec = new_cluster(backup.spec, name, data_dir, count)
     restore_cluster(backup, spec, show=fs.phase)
-    _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
+    _print_new_cluster(
+        spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json
+    )
 
 
-def _print_made(
+def _print_new_cluster(
     spec: ClusterSpec,
-    what: str,
+    action: str,
     manifest: Manifest,
     losses: list[Loss],
     *,
     as_json: bool,
-    **more: Any,
+    **extra_fields: Any,
 ) -> None:
+    """Print the new cluster and how to start it. `action` is "restored" or "recovered"."""
     from cluster.common.files.paths import default_data_dir
 
     if as_json:
         document = {
-            "schema": f"raftdeck.{what}/1",
+            "schema": f"raftdeck.{action}/1",
             "name": spec.name,
             "cluster_id": spec.cluster_id,
             "nodes": spec.nodes,
             "data_dir": str(spec.data_dir),
         }
-        print_json(document | more | _logs_document(manifest, losses))
+        print_json(document | extra_fields | _logs_document(manifest, losses))
         return
-    usual = spec.data_dir == default_data_dir(spec.name)
-    where = f"--name {spec.name}" if usual else f"--data {shlex.quote(str(spec.data_dir))}"
+    is_default_directory = spec.data_dir == default_data_dir(spec.name)
+    up_option = (
+        f"--name {spec.name}"
+        if is_default_directory
+        else f"--data {shlex.quote(str(spec.data_dir))}"
+    )
     click.echo(
-        f"cluster {spec.name}: {what}, {counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
+        f"cluster {spec.name}: {action}, {counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
     )
     if spec.learners:
         click.echo(f"learners: {spec.names.join(spec.learners, ', ')}")
     click.echo(f"data: {spec.data_dir}")
     _print_logs(manifest, losses)
-    note(f"start it: raftdeck up {where}")
+    note(f"start it: raftdeck up {up_option}")
 
 
 for _verb in (save, restore, status):
@@ -243,69 +254,69 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     from cluster.services.backup.restore import losses_of, new_cluster
     from cluster.services.backup.survivors import LostCluster
 
-    place = find_stored(cluster).data_dir
+    data_dir = find_stored(cluster).data_dir
     fs = WatchedFilesystem("recovering")
     with ExitStack() as opened:
         fs.phase("reading what is left")
-        lost = opened.enter_context(LostCluster(place, fs))
+        lost = opened.enter_context(LostCluster(data_dir, fs))
         members = lost.spec.node_ids
         if lost.has_quorum:
             raise CommandError(
                 Exit.FAILED,
                 f"{len(lost.able)} of {len(members)} nodes can start, so no recovery is needed:"
-                f" raftdeck up --most --data {shlex.quote(str(place))}",
+                f" raftdeck up --most --data {shlex.quote(str(data_dir))}",
             )
         count = len(lost.spec.wanted_voters) if nodes is None else nodes
-        losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, place, count))
+        losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, data_dir, count))
         keys = lost.keys
-        _warn(lost)
+        _warn_about_recovery(lost)
         if not yes:
             for loss in losses:
                 note(printable(f"will not be kept: {loss.text}"))
             question = "Discard these writes, and create a new cluster?"
             confirm_removal(question, verb="recover", done="changed")
-        aside = lost.recover(count, show=fs.phase)
-        made = load_spec(place)
-    assert made is not None, "it was just made"
-    left = [each.node for each in lost.nodes if each.log is not None]
-    _print_made(
-        made,
+        old_data_dir = lost.recover(count, show=fs.phase)
+        new_spec = load_spec(data_dir)
+    assert new_spec is not None, "it was just made"
+    survivors = [node.node for node in lost.nodes if node.log is not None]
+    _print_new_cluster(
+        new_spec,
         "recovered",
         lost.logs.manifest,
         losses if yes or as_json else [],  # they were listed before the question
         as_json=as_json,
-        left=left,
-        groups=[asdict(each) for each in keys],
-        old_data_dir=str(aside),
+        left=survivors,
+        groups=[asdict(group) for group in keys],
+        old_data_dir=str(old_data_dir),
     )
     note("Writes that only the lost nodes had are lost. Tell the users of this cluster.")
-    note(f"When you no longer need the old data: raftdeck rm {shlex.quote(str(aside))}")
+    note(f"When you no longer need the old data: raftdeck rm {shlex.quote(str(old_data_dir))}")
 
 
-def _warn(lost: LostCluster) -> None:
-    """Show what is left, and what recovery means."""
+def _warn_about_recovery(lost: LostCluster) -> None:
+    """Show what each node still has, and warn that recovery can lose acknowledged writes."""
     from cluster.emulator.status.tables import aligned
 
-    count = lost.spec.groups
-    latest = [lost.latest(group).node for group in range(count)]
+    groups = lost.spec.groups
+    latest_node_by_group = [lost.latest(group).node for group in range(groups)]
     rows = []
-    for each in lost.nodes:
-        written = last = "–"
-        if each.log is not None:
-            written = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(each.written_unix_s))
-            end = each.ends[0]
-            last = f"term {end.term}, index {end.index:,}"
-            if count > 1:
-                last = f"{latest.count(each.node)} of {count} groups"
-        rows.append([f"n{each.node}", written, last])
-    heads = ["NODE", "LAST RAN", "LAST ENTRY" if count == 1 else "HAS THE LATEST LOG OF"]
-    note(aligned(heads, rows))
-    for each in lost.nodes:
-        if each.trouble:
-            note(f"n{each.node}: {each.trouble}")
+    for survivor in lost.nodes:
+        last_ran = log_end = "–"
+        if survivor.log is not None:
+            last_ran = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(survivor.written_unix_s))
+            end = survivor.ends[0]
+            log_end = f"term {end.term}, index {end.index:,}"
+            if groups > 1:
+                log_end = f"{latest_node_by_group.count(survivor.node)} of {groups} groups"
+        rows.append([f"n{survivor.node}", last_ran, log_end])
+    headers = ["NODE", "LAST RAN", "LAST ENTRY" if groups == 1 else "HAS THE LATEST LOG OF"]
+    note(aligned(headers, rows))
+    for survivor in lost.nodes:
+        if survivor.trouble:
+            note(f"n{survivor.node}: {survivor.trouble}")
     for kept in lost.keys:
-        note(_keys_text(kept, f" of group {kept.group}" if count > 1 else ""))
-    chosen = ", ".join(f"n{node}" for node in sorted(set(latest)))
+        note(_keys_text(kept, f" of group {kept.group}" if groups > 1 else ""))
+    chosen = ", ".join(f"n{node}" for node in sorted(set(latest_node_by_group)))
     note(
         "\n"
         "UNSAFE: too few voters can start. Recovery takes the latest log that is left"
@@ -318,8 +329,9 @@ def _warn(lost: LostCluster) -> None:
     )
 
 
-def _keys_text(kept: KeptKeys, which: str) -> str:
-    text = f"keys{which}: recovered up to revision {kept.revision:,}"
+def _keys_text(kept: KeptKeys, group_suffix: str) -> str:
+    """Say up to which revision a group's keys are recovered, and from which one on they are uncertain."""
+    text = f"keys{group_suffix}: recovered up to revision {kept.revision:,}"
     if kept.unsure_from > kept.revision:
         return text
     return f"{text}; revisions from {kept.unsure_from:,} on are kept, but may differ from the acknowledged ones"

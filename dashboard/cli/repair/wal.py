@@ -16,12 +16,12 @@ from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import (
     WatchedFilesystem,
+    as_command_errors,
     directory_argument,
     log_directory,
     print_document,
-    told,
 )
-from dashboard.cli.repair.wal_check import checked
+from dashboard.cli.repair.wal_check import check_log
 from wal import checksum
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError
 from wal.filesystem import OsFilesystem
@@ -73,10 +73,11 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     directory = log_directory(directory)
     fs, owner = WatchedFilesystem("verifying"), ask_owner([directory])
     recorded = recorded_end(directory)
-    with told(directory), checksum.only_reference() if reference else nullcontext():
+    checksum_choice = checksum.only_reference() if reference else nullcontext()
+    with as_command_errors(directory), checksum_choice:
         implementation = {"checksum": checksum.active()}
         try:
-            found = checked(fs, directory, owner.stored_end(directory) if owner else 0)
+            found = check_log(fs, directory, owner.stored_end(directory) if owner else 0)
         except (CorruptLogError, IdentityMismatchError) as error:
             damage = _damage_document(directory, error) | implementation
             if is_plain(fs, directory):
@@ -93,6 +94,7 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
 
 
 def _damage_document(directory: str, error: CorruptLogError | IdentityMismatchError) -> Document:
+    """Return the JSON output of `wal verify` for a damaged log."""
     damage: Document = dict.fromkeys(("reason", "stored", "computed", "at", "evidence"))
     if isinstance(error, IdentityMismatchError):
         damage["reason"] = str(error)
@@ -114,6 +116,7 @@ def _damage_document(directory: str, error: CorruptLogError | IdentityMismatchEr
 
 
 def _damage_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal verify` for a damaged log."""
     damage = document["damage"]
     at, evidence = damage["at"], damage["evidence"]
     yield f"damaged    {document['directory']}"
@@ -127,7 +130,14 @@ def _damage_lines(document: Document) -> Iterator[str]:
 
 
 def _intact_document(found: Recovered) -> Document:
-    torn = found.torn
+    """Return the JSON output of `wal verify` for an intact log."""
+    torn_tail = None
+    if (torn := found.torn) is not None:
+        torn_tail = {
+            "at": place_document(torn.position),
+            "bytes": torn.bytes,
+            "reason": torn.reason,
+        }
     return {
         "schema": "raftdeck.wal.verify/1",
         "directory": found.directory,
@@ -137,40 +147,44 @@ def _intact_document(found: Recovered) -> Document:
         "unstarted": [segment_name(number) for number in found.unstarted],
         "end": place_document(found.end) if found.end else None,
         "clean_stop": found.sealed,
-        "torn_tail": None
-        if torn is None
-        else {"at": place_document(torn.position), "bytes": torn.bytes, "reason": torn.reason},
+        "torn_tail": torn_tail,
     } | _records_document(found)
 
 
 def _records_document(found: Recovered) -> Document:
-    """Return `first_index` and `last_index` of a log of open_wal, and the records that a repair lost."""
+    """Return the index range of a log of open_wal, and the ranges that a repair lost. Empty for a node's log."""
     if (bounds := bounds_of(found)) is None:
         return {}
-    first, lost = bounds[0] + 1, []
-    for ref in (found.groups.get(GROUP) or GroupLog()).batches:
-        if not ref.size and ref.last_index >= first:
-            lost.append({"first": max(first, ref.base_index), "last": ref.last_index})
-            first = ref.last_index + 1 if ref.base_index <= first else first
-    return {"records": {"first": first, "last": bounds[1]}, "lost": lost}
+    trimmed_index, last_index = bounds
+    first_index = trimmed_index + 1
+    lost = []
+    for batch in (found.groups.get(GROUP) or GroupLog()).batches:
+        is_lost = batch.size == 0  # a repair writes an empty batch in place of lost records
+        if is_lost and batch.last_index >= first_index:
+            lost.append({"first": max(first_index, batch.base_index), "last": batch.last_index})
+            if batch.base_index <= first_index:
+                first_index = batch.last_index + 1
+    return {"records": {"first": first_index, "last": last_index}, "lost": lost}
 
 
 def _records_lines(document: Document) -> Iterator[str]:
+    """Yield the index range and the lost records of a log of open_wal."""
     if records := document.get("records"):
         first, last = records["first"], records["last"]
-        yield "records    " + (
-            f"{first} to {last}" if first <= last else f"none; the next is {first}"
-        )
+        indexes = f"{first} to {last}" if first <= last else f"none; the next is {first}"
+        yield f"records    {indexes}"
         for lost in document["lost"]:
             yield f"lost       {lost['first']} to {lost['last']}, in a repair"
 
 
 def _unstarted_lines(document: Document) -> Iterator[str]:
+    """Yield a line for each segment file that has no data of this log yet."""
     for name in document["unstarted"]:
         yield f"unstarted  {name} holds no data of this log; the next start removes it"
 
 
 def _intact_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal verify` for an intact log."""
     end, torn = document["end"], document["torn_tail"]
     yield f"intact     {document['directory']}"
     yield from _records_lines(document)
@@ -178,17 +192,17 @@ def _intact_lines(document: Document) -> Iterator[str]:
     yield f"frames     {document['frames']} in {files}"
     yield from _unstarted_lines(document)
     if end is not None:
-        how = "; stopped cleanly" if document["clean_stop"] else ""
-        yield f"end        {end['segment']}, byte {end['byte']}{how}"
+        stop_remark = "; stopped cleanly" if document["clean_stop"] else ""
+        yield f"end        {end['segment']}, byte {end['byte']}{stop_remark}"
     if torn is not None:
         at = torn["at"]
         yield (
             f"torn tail  {at['segment']}, byte {at['byte']}: never synced"
             f" ({torn['reason']}); the next start cuts it"
         )
-    if longer := document.get("was_durable_to"):
+    if durable_end := document.get("was_durable_to"):
         yield (
-            f"shorter    it was durable up to {longer['segment']}, byte {longer['byte']}; its node"
+            f"shorter    it was durable up to {durable_end['segment']}, byte {durable_end['byte']}; its node"
             " refuses it until you accept the loss"
         )
     yield f"checksum   CRC-32C by {document['checksum']}"
@@ -204,7 +218,7 @@ def stat(directory: str, *, as_json: bool) -> None:
     """Show the owner, the size and the groups of a log."""
     directory = log_directory(directory)
     fs = WatchedFilesystem("reading")
-    with told(directory):
+    with as_command_errors(directory):
         found = recovered(fs, directory)
         segments, spares = [], []
         for name in fs.listdir(directory):
@@ -227,15 +241,17 @@ def stat(directory: str, *, as_json: bool) -> None:
 
 
 def _size(fs: OsFilesystem, path: str) -> int:
+    """Return the size of a file in bytes; 0 if it is gone."""
     try:
         file = fs.open_read(path)
     except FileNotFoundError:
-        return 0  # given back or used again meanwhile
+        return 0  # the running node has removed or recycled the file
     with closing(file):
         return file.size()
 
 
 def _group_document(number: int, log: GroupLog) -> Document:
+    """Return the state of one Raft group's log for `wal stat`."""
     return {
         "group": number,
         "term": log.term,
@@ -243,11 +259,12 @@ def _group_document(number: int, log: GroupLog) -> Document:
         "released": log.released_index,
         "last": log.last_index,
         "batches": len(log.batches),
-        "bytes": sum(ref.size for ref in log.batches),
+        "bytes": sum(batch.size for batch in log.batches),
     }
 
 
 def _stat_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal stat`."""
     if records := document.get("records"):
         yield "owner      open_wal"
         yield from _records_lines(document)
@@ -258,8 +275,8 @@ def _stat_lines(document: Document) -> Iterator[str]:
     yield f"frames     {document['frames']}"
     yield from _unstarted_lines(document)
     if document["end"] is not None:
-        how = "; stopped cleanly" if document["clean_stop"] else ""
-        yield f"end        {document['end']['segment']}, byte {document['end']['byte']}{how}"
+        stop_remark = "; stopped cleanly" if document["clean_stop"] else ""
+        yield f"end        {document['end']['segment']}, byte {document['end']['byte']}{stop_remark}"
     if document["torn_tail"] is not None:
         at = document["torn_tail"]["at"]
         yield f"torn tail  {at['segment']}, byte {at['byte']}"
@@ -297,26 +314,30 @@ def repair_command(
     """
     directory = log_directory(directory)
     fs = WatchedFilesystem("reading")
-    with told(directory):
+    with as_command_errors(directory):
         try:
-            done = (_rehearsed if dry_run else repair)(fs, directory, keep_later=keep_later)
+            run_repair = _dry_repair if dry_run else repair
+            outcome = run_repair(fs, directory, keep_later=keep_later)
         except (RepairError, LockedError) as error:
             raise CommandError(Exit.FAILED, str(error)) from None
-        if not done.damage:
+        if not outcome.damage:
             _refuse_damaged_end(directory)
-    if done.damage and not dry_run:
+    if outcome.damage and not dry_run:
         shutil.rmtree(f"{directory}.repaired", ignore_errors=True)
     document = {"schema": "raftdeck.wal.repair/1", "directory": directory, "dry_run": dry_run}
-    print_document(document | asdict(done), _repair_lines, as_json=as_json)
-    return int(Exit.FAILED if done.damage and dry_run else Exit.HELD)
+    print_document(document | asdict(outcome), _repair_lines, as_json=as_json)
+    return int(Exit.FAILED if outcome.damage and dry_run else Exit.HELD)
 
 
 def _refuse_damaged_end(directory: str) -> None:
-    """A log whose last durable frame is invalid needs no rebuilding, but it is not intact."""
+    """Raise `CommandError` if the last durable frame is invalid.
+
+    A repair takes such a frame for a torn tail, so it would call the log intact.
+    """
     if not recorded_end(directory):
         return
     try:
-        checked(OsFilesystem(), directory, 0)
+        check_log(OsFilesystem(), directory, 0)
     except CorruptLogError as error:
         raise CommandError(
             Exit.FAILED,
@@ -325,17 +346,19 @@ def _refuse_damaged_end(directory: str) -> None:
         ) from None
 
 
-def _rehearsed(fs: WatchedFilesystem, directory: str, *, keep_later: bool) -> Repair:
-    done = Repair()
+def _dry_repair(fs: WatchedFilesystem, directory: str, *, keep_later: bool) -> Repair:
+    """Return what a repair would keep and lose, without changing any file."""
+    outcome = Repair()
     try:
         recover(fs, directory)
     except (CorruptLogError, IdentityMismatchError) as error:
-        done.damage = damage_text(error)
-        salvage(fs, directory, done, keep_later=keep_later)
-    return done
+        outcome.damage = damage_text(error)
+        salvage(fs, directory, outcome, keep_later=keep_later)
+    return outcome
 
 
 def _repair_lines(document: Document) -> Iterator[str]:
+    """Yield the text output of `wal repair`."""
     if not document["damage"]:
         yield f"intact     {document['directory']}: nothing to repair"
         return
@@ -358,6 +381,7 @@ def _repair_lines(document: Document) -> Iterator[str]:
 
 
 def _kept_lines(document: Document) -> Iterator[str]:
+    """Yield what a repair keeps and loses of a log of open_wal."""
     records = document["records"]
     yield f"records    {records['count']} kept; the next index is {records['next_index']}"
     for loss in document["losses"]:

@@ -7,14 +7,16 @@ from wal.recovery import Recovered
 from wal.tools.survey import recover_sparsely, recovered
 
 
-def checked(fs: ReadFilesystem, directory: str, stored_end: int) -> Recovered:
-    """Check a log as a start does. Its running node has reported before that it is durable up to `stored_end`.
+def check_log(fs: ReadFilesystem, directory: str, stored_end: int) -> Recovered:
+    """Check a log as a starting node does, and check that it does not end too early.
 
+    `stored_end` is the position that the running node has reported as durable; 0 if unknown.
     Raises what `recovered` raises.
     """
     recorded = recorded_end(directory)
     found = recovered(fs, directory, recover_sparsely)
     if found.torn is not None:
+        # A torn tail is harmless only beyond the end that the node has recorded on disk.
         stored_end = max(stored_end, recorded)
     if found.end < stored_end:
         reason = found.torn.reason if found.torn else "the log ends here"

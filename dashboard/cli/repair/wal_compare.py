@@ -21,7 +21,7 @@ from dashboard.cli.repair.wal_logs import (
     Filter,
     Log,
     action_document,
-    inform,
+    add_cluster_status,
     note_forgotten,
     note_no_match,
 )
@@ -35,8 +35,26 @@ COMPARED: Final = 1_000
 """Indexes that `dump` shows side by side, without --limit. They are in memory."""
 _FATE_ORDER: Final = (Fate.COMMITTED, Fate.UNCOMMITTED, Fate.UNKNOWN, Fate.DISCARDED)
 """A row has the first of these that any log gives its entry."""
-_Extents = dict[int, tuple[int, int, int]]
-"""For each MiB of a log: the position of a group's first batch there, and the range of its indexes."""
+
+
+class _Extent(NamedTuple):
+    """The batches of one group within one MiB of a log: where the first one is, and their range of indexes."""
+
+    position: int
+    start: int
+    stop: int
+
+
+type _Extents = dict[int, _Extent]
+"""By the number of the MiB. With them, the second pass reads only a part of a log."""
+
+
+class _EntryId(NamedTuple):
+    """Tells entries apart. Index and term are not enough if a copy of the cluster has run."""
+
+    log_index: int
+    term: int
+    digest: int
 
 
 class _Entry(NamedTuple):
@@ -46,14 +64,15 @@ class _Entry(NamedTuple):
     fates: dict[str, Fate | None]
 
 
-class _Moment(NamedTuple):
+class _IndexLimits(NamedTuple):
     """The highest indexes of a group in the status. They limit nothing if no node has answered."""
 
     last: int = INDEX_END
     commit: int = INDEX_END
 
     @classmethod
-    def of(cls, report: OwnerReport | None, group: int) -> _Moment:
+    def of(cls, report: OwnerReport | None, group: int) -> _IndexLimits:
+        """Return the highest last index and commit index that any node reports for a group."""
         if report is None or not any(map(is_current, report.frame.nodes)):
             return cls()
         states = [state for node in report.frame.nodes if (state := node.last_group(group))]
@@ -66,33 +85,46 @@ class _Moment(NamedTuple):
 def compared(
     logs: list[Log], before: OwnerReport | None, wanted: Filter, count: int, *, from_start: bool
 ) -> list[Document]:
-    """Return a row for each distinct entry at the first or the last `count` matching indexes."""
+    """Return a row for each distinct entry at the first or the last `count` matching indexes.
+
+    `before` is the cluster's status from before the logs were opened. The first pass over the logs chooses the
+    indexes, and the second one reads their entries.
+    """
+    is_group_given = wanted.group is not None
     group = wanted.group or 0
-    names_group, wanted = wanted.group is not None, replace(wanted, group=group)
-    moment, indexes = _Moment.of(before, group), set[int]()
-    extents = [_Extents() for _ in logs]
-    for log, own in zip(logs, extents, strict=True):
+    wanted = replace(wanted, group=group)
+    limits = _IndexLimits.of(before, group)
+    choose = heapq.nsmallest if from_start else heapq.nlargest
+    indexes: set[int] = set()
+    extents: list[_Extents] = [{} for _ in logs]
+    for log, log_extents in zip(logs, extents, strict=True):
         # A node that is dead or frozen can have entries that no status knows.
-        last = moment.last if log.owner and is_current(log.owner) else INDEX_END
-        found = (index for index in _study(log, wanted, own) if index <= last)
-        for some in batched(found, 10 * COMPARED, strict=False):
-            choose = heapq.nsmallest if from_start else heapq.nlargest
-            indexes = set(choose(count, indexes.union(some)))
+        last = limits.last if log.owner and is_current(log.owner) else INDEX_END
+        matching = (index for index in _scan(log, wanted, log_extents) if index <= last)
+        for batch in batched(matching, 10 * COMPARED, strict=False):  # this bounds the memory
+            indexes = set(choose(count, indexes.union(batch)))
         log.note_unlisted()
-    _refuse_strangers(logs)
-    inform(logs, before, [group])
-    if not names_group and len(logs[0].outline.evidence) > 1:
+    _require_one_cluster(logs)
+    add_cluster_status(logs, before, [group])
+    if not is_group_given and len(logs[0].outline.evidence) > 1:
         note("this is Raft group 0; choose another with --group")
     if not indexes:
         note_no_match(wanted)
         return []
+    logs_by_name = dict(zip(_column_names(logs), logs, strict=True))
+    return _rows(logs_by_name, _entries(logs_by_name, extents, group, indexes), group, limits)
+
+
+def _column_names(logs: list[Log]) -> list[str]:
+    """Return the names of the logs' nodes, or numbers if two names are equal."""
     names = [log.node_dir.name for log in logs]
-    names = names if len(set(names)) == len(names) else [f"#{n + 1}" for n in range(len(logs))]
-    named = dict(zip(names, logs, strict=True))
-    return _rows(named, _entries(named, extents, group, indexes), group, moment)
+    if len(set(names)) == len(names):
+        return names
+    return [f"#{number}" for number in range(1, len(logs) + 1)]
 
 
-def _refuse_strangers(logs: list[Log]) -> None:
+def _require_one_cluster(logs: list[Log]) -> None:
+    """Raise a usage error unless all logs are Raft logs of the same cluster."""
     cluster_id = next((log.cluster_id for log in logs if log.cluster_id), "")
     for log in logs:
         if log.is_plain or not log.outline.is_raft or log.cluster_id not in ("", cluster_id):
@@ -103,45 +135,59 @@ def _refuse_strangers(logs: list[Log]) -> None:
 
 def _entries(
     logs: dict[str, Log], extents: list[_Extents], group: int, indexes: set[int]
-) -> dict[tuple[int, int, int], _Entry]:
-    """Read the entries at some indexes. Return them by index, term and content."""
+) -> dict[_EntryId, _Entry]:
+    """Read the entries at these indexes from all logs. Equal entries of several logs become one."""
     span = range(min(indexes), max(indexes) + 1)
-    in_span, entries = Filter(group, span), {}
-    for (name, log), own in zip(logs.items(), extents, strict=True):
-        for sight in _sights_with(span, log, own):
-            actions = [x for x in log.selected(sight, in_span) or () if x[0] in indexes]
-            for index, action in actions:
+    span_filter = Filter(group, span)
+    entries: dict[_EntryId, _Entry] = {}
+    for (name, log), log_extents in zip(logs.items(), extents, strict=True):
+        for sight in _sights_with(span, log, log_extents):
+            for index, action in log.selected(sight, span_filter) or ():
+                if index not in indexes:
+                    continue
                 assert sight.header is not None
-                place = index, sight.header.term, _digest(action)
-                if place not in entries:
-                    # Keep only the text. The operands would keep their chunk of the file.
-                    words = Action.plain(action.kind, action.text(shown))._replace(key=action.key)
-                    entries[place] = _Entry(words, {})
-                entries[place].fates[name] = log.outline.explain(sight, []).fate
+                entry_id = _EntryId(index, sight.header.term, _digest(action))
+                if entry_id not in entries:
+                    # Keep only the text. The operands would keep their chunk of the file in memory.
+                    text_only = Action.plain(action.kind, action.text(shown))
+                    entries[entry_id] = _Entry(text_only._replace(key=action.key), {})
+                entries[entry_id].fates[name] = log.outline.explain(sight, []).fate
     return entries
 
 
+def _first_fork(entry_ids: list[_EntryId]) -> int:
+    """Return the first index at which two of the sorted entries have the same term; `INDEX_END` if none do."""
+    for entry, following in pairwise(entry_ids):
+        if (entry.log_index, entry.term) == (following.log_index, following.term):
+            return entry.log_index
+    return INDEX_END
+
+
 def _rows(
-    logs: dict[str, Log], entries: dict[tuple[int, int, int], _Entry], group: int, moment: _Moment
+    logs: dict[str, Log], entries: dict[_EntryId, _Entry], group: int, limits: _IndexLimits
 ) -> list[Document]:
+    """Return a row for each entry: its state in each log, and whether it was committed or discarded."""
     commits = next(iter(logs.values())).outline.evidence[group]
-    places = sorted(entries, key=lambda place: place[:2])
-    fork = next((a[0] for a, b in pairwise(places) if a[:2] == b[:2]), INDEX_END)
+    entry_ids = sorted(entries, key=lambda entry: (entry.log_index, entry.term))
+    fork = _first_fork(entry_ids)
     if fork < INDEX_END:
         note(
             f"the logs have different histories: two entries at index {fork} have the same term,"
             " as after a copy of the cluster has run. Dump each log alone for the fates from there on"
         )
     rows = []
-    for place in places:
-        (index, term, _), (action, fates) = place, entries[place]
+    for entry_id in entry_ids:
+        index, term, _ = entry_id
+        action, fates = entries[entry_id]
         fate = next(fate for fate in _FATE_ORDER if fate in fates.values())
-        is_newer = fate is Fate.COMMITTED and index > moment.commit
+        is_after_status = fate is Fate.COMMITTED and index > limits.commit
         # The evidence about one history says nothing about the other.
-        if is_newer or (index >= fork and fate is not Fate.DISCARDED):
+        if is_after_status or (index >= fork and fate is not Fate.DISCARDED):
             fate = Fate.UNKNOWN
         nodes = {
-            name: _cell(fates[name]) if name in fates else _absent(log, group, index, term, fate)
+            name: _present_cell(fates[name])
+            if name in fates
+            else _absent_cell(log, group, index, term, fate)
             for name, log in logs.items()
         }
         row: Document = {"index": index, "term": term, "nodes": nodes}
@@ -154,12 +200,13 @@ def _rows(
     return rows
 
 
-def _cell(fate: Fate | None) -> str:
+def _present_cell(fate: Fate | None) -> str:
+    """Return the table's cell for an entry that a log has."""
     return "discarded" if fate is Fate.DISCARDED else "stored"
 
 
-def _absent(log: Log, group: int, index: int, term: int, fate: Fate) -> str:
-    """Say why the files of a log lack an entry."""
+def _absent_cell(log: Log, group: int, index: int, term: int, fate: Fate) -> str:
+    """Return the table's cell for an entry that a log's files lack: snapshot, memory or missing."""
     if fate is Fate.COMMITTED and index <= log.outline.groups[group].released:
         return "snapshot"
     snapshot = log.owner.snapshot if log.owner else None
@@ -173,11 +220,11 @@ def _absent(log: Log, group: int, index: int, term: int, fate: Fate) -> str:
 
 def _digest(action: Action) -> int:
     """Return a hash of the whole operation, since its text is shortened."""
-    return hash(tuple((x.template, *map(bytes, x.operands)) for x in action.with_parts()))
+    return hash(tuple((part.template, *map(bytes, part.operands)) for part in action.with_parts()))
 
 
-def _study(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
-    """Let a log learn from all its frames, fill `extents`, and yield the indexes of the matching entries."""
+def _scan(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
+    """Read a whole log, and yield the indexes of the matching entries. It also fills `extents` and the outline."""
     within = wanted.indexes or range(INDEX_END)
     for sight in log.sights():
         log.take(sight)
@@ -186,8 +233,9 @@ def _study(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
             continue
         start, stop = header.base_index, header.base_index + header.count
         if sight.damage is None:
-            first, low, high = extents.get(position // MIB) or (position, start, stop)
-            extents[position // MIB] = first, min(low, start), max(high, stop)
+            mib = position // MIB
+            known = extents.get(mib, _Extent(position, start, stop))
+            extents[mib] = _Extent(known.position, min(known.start, start), max(known.stop, stop))
         if wanted.needs_entries:
             yield from (index for index, _ in log.selected(sight, wanted) or () if index)
         else:
@@ -195,18 +243,24 @@ def _study(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
 
 
 def _sights_with(span: range, log: Log, extents: _Extents) -> Iterator[Sight]:
-    """Yield the frames of the part of a log that has the entries of some indexes."""
-    found = [at for at, low, high in extents.values() if low < span.stop and high > span.start]
-    if found:
-        sights = log.sights(found[0], seeks=True)
-        yield from takewhile(lambda x: x.position // MIB <= found[-1] // MIB, sights)
+    """Yield the frames of the part of a log that has the indexes in `span`."""
+    positions = [
+        extent.position
+        for extent in extents.values()
+        if extent.start < span.stop and extent.stop > span.start
+    ]
+    if not positions:
+        return
+    last_mib = positions[-1] // MIB
+    sights = log.sights(positions[0], seeks=True)
+    yield from takewhile(lambda sight: sight.position // MIB <= last_mib, sights)
 
 
 def compared_lines(rows: list[Document]) -> Iterator[str]:
     """Yield figure 7 of the Raft paper, turned so that each log is a column of terms."""
     if not rows:
         return
-    cells = {
+    cell_formats = {
         "stored": " {} ",
         "discarded": "({})",
         "memory": "[{}]",
@@ -214,19 +268,19 @@ def compared_lines(rows: list[Document]) -> Iterator[str]:
         "missing": " . ",
     }
     names = [f"{name} " for name in rows[0]["nodes"]]
-    room = max(*map(len, names), *(len(str(row["term"])) + 2 for row in rows))
-    digits = max(len("INDEX"), len(str(rows[-1]["index"])))
+    column_width = max(*map(len, names), *(len(str(row["term"])) + 2 for row in rows))
+    index_width = max(len("INDEX"), len(str(rows[-1]["index"])))
 
-    def line(index: object, mark: str, terms: list[str], fate: str, words: str) -> str:
-        columns = " ".join(term.rjust(room) for term in terms)
-        return f"{index:>{digits}} {mark} {columns}  {fate:<11}  {words}"
+    def line(index: object, mark: str, terms: list[str], fate: str, operation: str) -> str:
+        columns = " ".join(term.rjust(column_width) for term in terms)
+        return f"{index:>{index_width}} {mark} {columns}  {fate:<11}  {operation}"
 
     yield line("INDEX", " ", names, "FATE", "OPERATION")
     for row in rows:
-        terms = [cells[state].format(row["term"]) for state in row["nodes"].values()]
+        terms = [cell_formats[state].format(row["term"]) for state in row["nodes"].values()]
         mark = "≠" if row["differs"] else " "
-        words = marked(row["text"], row["effect"])
-        yield line(row["index"], mark, terms, row["fate"] or Fate.UNKNOWN, words)
+        operation = marked(row["text"], row["effect"])
+        yield line(row["index"], mark, terms, row["fate"] or Fate.UNKNOWN, operation)
     yield ""
     yield "Each node's column shows the term of the entry.   ≠ the logs differ"
     yield "(1) discarded by this node   . not in its log   s only in its snapshot"

@@ -26,11 +26,11 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.repair.log_files import (
+    as_command_errors,
     directories_argument,
     directories_of,
     hex_option,
     log_directory,
-    told,
 )
 from dashboard.cli.repair.wal_compare import COMPARED, compared, compared_lines
 from dashboard.cli.repair.wal_logs import (
@@ -38,7 +38,7 @@ from dashboard.cli.repair.wal_logs import (
     Filter,
     Log,
     action_document,
-    inform,
+    add_cluster_status,
     note_forgotten,
     note_no_match,
 )
@@ -72,25 +72,32 @@ KINDS: Final = [
     "record",
     "data",
 ] + [kind.name.lower() for kind in Kind]
-_PLACE: Final = re.compile(r"(\d+)(?:\.wal)?(?::(\d+))?")
+_POSITION: Final = re.compile(r"(\d+)(?:\.wal)?(?::(\d+))?")
 
 
-def _width() -> int:
+def _output_width() -> int:
+    """Return the terminal's columns, or `sys.maxsize` for a pipe or a file."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
 
 
 def _write(lines: Iterable[str]) -> None:
-    """Print lines. A terminal gets them cut to its width."""
-    width = _width()
-    _echo(f"{line if width == sys.maxsize else widths.clip(line, width)}\n" for line in lines)
+    """Print lines. On a terminal, they are cut to its width."""
+    width = _output_width()
+    if width != sys.maxsize:
+        lines = (widths.clip(line, width) for line in lines)
+    _echo(f"{line}\n" for line in lines)
 
 
 def _write_json(documents: Iterable[Document]) -> None:
+    """Print one JSON document per line."""
     _echo(f"{json.dumps(document)}\n" for document in documents)
 
 
 def _echo(texts: Iterable[str]) -> None:
-    """Print texts in batches, because `click.echo` makes two system calls. An error does not lose the earlier ones."""
+    """Print texts in batches, because each `click.echo` makes two system calls.
+
+    If `texts` raises an error, the texts before it are still printed.
+    """
     batch: list[str] = []
     try:
         for text in texts:
@@ -113,28 +120,34 @@ class _Printer:
         """Group and index of the first committed entry whose effect is not known."""
 
     def prepare(self, start: int) -> None:
+        """Find out which entries from position `start` on are committed, before any is printed."""
         if self.has_entries:
-            self.log.study(start)
-            self.ask(self.log.outline.evidence)
+            self.log.scan_from(start)
+            self.ask_status(self.log.outline.evidence)
 
-    def ask(self, groups: Iterable[int]) -> None:
-        """Ask the nodes for the fates. One log cannot contradict a later status, so this comes after reading."""
+    def ask_status(self, groups: Iterable[int]) -> None:
+        """Ask the running nodes which entries are committed.
+
+        Call it after reading the log, so that the status is at least as new as the entries.
+        """
         shown = [group for group in groups if self.wanted.group in (None, group)]
-        inform([self.log], ask_owner([self.log.directory]), shown)
+        add_cluster_status([self.log], ask_owner([self.log.directory]), shown)
 
     def finish(self) -> None:
-        """Say what the output lacks."""
+        """Print notes on the entries and effects that the output could not show."""
         self.log.note_unlisted()
         if self._first_unknown is not None:
             group, index = self._first_unknown
             note_forgotten(self.log.outline.evidence[group], index)
 
     def is_shown(self, sight: Sight) -> bool:
+        """Tell whether a frame passes the filter."""
         if self.wanted.needs_entries:
             return self.log.selected(sight, self.wanted) is not None
         return self.wanted.admits(sight)
 
     def decoded(self, sights: Iterable[Sight]) -> Iterator[Decoded]:
+        """Yield the frames that pass the filter, with their entries decoded unless only frames are shown."""
         if not self.has_entries:
             yield from (Decoded(sight, []) for sight in sights if self.is_shown(sight))
             return
@@ -145,6 +158,7 @@ class _Printer:
             yield decoded
 
     def document(self, decoded: Decoded) -> Document:
+        """Return one frame for the JSON output."""
         document = self._shower.document(decoded.sight)
         if self.has_entries:
             actions = [
@@ -156,7 +170,8 @@ class _Printer:
         return document
 
     def lines(self, frames: Iterable[Decoded]) -> Iterator[str]:
-        width = _width()
+        """Yield the text output for frames. A table of entries gets its header before the first one."""
+        width = _output_width()
         for decoded in frames:
             self.count += 1
             if self.has_entries:
@@ -171,36 +186,41 @@ class _Printer:
 # ---- options -----------------------------------------------------------------------------------
 
 
-def _position(ctx: click.Context, option: click.Parameter, value: str) -> int:
-    """Take a position as `dump` prints it."""
-    match = _PLACE.fullmatch(value)
-    if match is None or int(match[2] or 0) >> 32:
+def _parse_position(ctx: click.Context, option: click.Parameter, value: str) -> int:
+    """Convert SEGMENT or SEGMENT:BYTE to a position in the log. The byte offset has 32 bits."""
+    match = _POSITION.fullmatch(value)
+    if match is None or int(match[2] or 0) >= 2**32:
         raise click.BadParameter(
             f"{value!r} is not SEGMENT or SEGMENT:BYTE, such as 3:4096", ctx, option
         )
     return position_at(int(match[1]), int(match[2] or 0))
 
 
-def _indexes(ctx: click.Context, option: click.Parameter, value: str | None) -> range | None:
+def _parse_indexes(ctx: click.Context, option: click.Parameter, value: str | None) -> range | None:
+    """Convert the value of `--index` to a range: "5", "5-9", or "5-" for all from 5 on."""
     if value is None:
         return None
-    if match := re.fullmatch(r"([0-9]{1,19})(-([0-9]{1,19})?)?", value.replace(",", "")):
-        last = match[3] or (INDEX_END if match[2] else match[1])
-        if found := range(max(1, int(match[1])), int(last) + 1):
-            return found
+    pattern = r"([0-9]{1,19})(?:(-)([0-9]{1,19})?)?"
+    if match := re.fullmatch(pattern, value.replace(",", "")):
+        first, dash, last = match.groups()
+        if last is None:
+            last = INDEX_END if dash else first
+        if indexes := range(max(1, int(first)), int(last) + 1):
+            return indexes
     raise click.BadParameter(
         f"{value!r} is not an index from 1, or an ascending range: use 5, 5-9 or 5-", ctx, option
     )
 
 
 def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that `dump` and `tail` share."""
     options = (
         click.option("--group", type=int, metavar="N", help="Only the records of one group."),
         click.option(
             "--index",
             "indexes",
             metavar="N[-[M]]",
-            callback=_indexes,
+            callback=_parse_indexes,
             help="Only this index, or this range of indexes.",
         ),
         click.option("--key", metavar="KEY", help="Only the operations on this key."),
@@ -222,22 +242,28 @@ def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def _opened(options: dict[str, Any]) -> tuple[list[Log], Filter, OwnerReport | None]:
-    """Ask the cluster, and then open the logs."""
+def _open_logs(options: dict[str, Any]) -> tuple[list[Log], Filter, OwnerReport | None]:
+    """Return the opened logs, the filter of the options, and the cluster's status from before the opening."""
     evidence = defaultdict[int, Commits](Commits)
     key = None if options["key"] is None else os.fsencode(options["key"])
     given = directories_of(click.get_current_context(), options["directories"])
     directories = [*map(log_directory, given)]
     before = ask_owner(directories)
     logs = [Log(directory, evidence, before) for directory in directories]
-    single = {"frames": "--frames", "as_hex": "--hex", "start": "--from", "follow": "--follow"}
-    for name, flag in single.items():
+    single_log_flags = {
+        "frames": "--frames",
+        "as_hex": "--hex",
+        "start": "--from",
+        "follow": "--follow",
+    }
+    for name, flag in single_log_flags.items():
         if len(logs) > 1 and options.get(name):
             raise click.UsageError(f"{flag} is for one log, not for {len(logs)}; name one node")
     return logs, Filter(options["group"], options["indexes"], key, options["kinds"]), before
 
 
 def _refuse_damage(logs: Sequence[Log]) -> None:
+    """Raise `CommandError` for the first log in which damage was found."""
     for log in logs:
         if log.damage:
             advice = 'run "raftdeck wal verify"'
@@ -259,7 +285,7 @@ def _refuse_damage(logs: Sequence[Log]) -> None:
     "start",
     metavar="POSITION",
     default="0",
-    callback=_position,
+    callback=_parse_position,
     help="Start at SEGMENT[:BYTE].",
 )
 @click.option(
@@ -278,11 +304,11 @@ def dump(**options: Any) -> None:
     Damaged parts are skipped, and the exit code is that of verify.
     A log of open_wal is shown as with --frames, with its trims and trimmed records.
     """
-    logs, wanted, before = _opened(options)
+    logs, wanted, before = _open_logs(options)
     log, start, limit = logs[0], options["start"], options["limit"]
-    with told(log.directory):
-        for each in logs:
-            each.verify()
+    with as_command_errors(log.directory):
+        for opened in logs:
+            opened.verify()
         if len(logs) > 1:
             from_start = limit is not None or wanted.indexes is not None
             rows = compared(logs, before, wanted, limit or COMPARED, from_start=from_start)
@@ -301,7 +327,8 @@ def dump(**options: Any) -> None:
             )
         printer = _Printer(log, wanted, options)
         printer.prepare(start)
-        frames = islice(printer.decoded(log.sights(start)), limit and min(limit, sys.maxsize))
+        stop = None if limit is None else min(limit, sys.maxsize)  # islice takes no more
+        frames = islice(printer.decoded(log.sights(start)), stop)
         if options["as_json"]:
             _dump_document(log.directory, map(printer.document, frames))
         else:
@@ -313,13 +340,16 @@ def dump(**options: Any) -> None:
 
 
 def _dump_document(directory: str, frames: Iterator[Document]) -> None:
-    """Print one document, frame by frame: a log may hold millions."""
+    """Print one JSON document frame by frame, because a log may have millions."""
     start = {"schema": "raftdeck.wal.dump/1", "directory": directory}
-    click.echo(f'{json.dumps(start)[:-1]}, "frames": [', nl=False)
+    opening = json.dumps(start).removesuffix("}")
+    click.echo(f'{opening}, "frames": [', nl=False)
     try:
-        _echo((",\n" if place else "\n") + json.dumps(frame) for place, frame in enumerate(frames))
+        _echo(
+            (",\n" if number else "\n") + json.dumps(frame) for number, frame in enumerate(frames)
+        )
     except WalError, OSError:
-        click.echo("\n]}")  # a document still, of what came before
+        click.echo("\n]}")  # the frames so far must still be valid JSON
         raise
     click.echo("\n]}")
 
@@ -345,9 +375,9 @@ def tail(**options: Any) -> None:
     With --follow, also print new ones, each with the fate that it has at that moment.
     """
     options["follow"] |= options["idle"] is not None
-    logs, wanted, before = _opened(options)
+    logs, wanted, before = _open_logs(options)
     log, count = logs[0], options["count"]
-    with told(log.directory):
+    with as_command_errors(log.directory):
         if len(logs) > 1:
             rows = compared(logs, before, wanted, count, from_start=False)
             if options["jsonl"]:
@@ -364,42 +394,53 @@ def tail(**options: Any) -> None:
             else:
                 _write(printer.lines(frames))
 
-        found = newest(log.snapshot, log.directory, count, printer.is_shown)
-        start = found[0].position if found else position_at(max(log.segments, default=0), 0)
+        latest = newest(log.snapshot, log.directory, count, printer.is_shown)
+        start = latest[0].position if latest else position_at(max(log.segments, default=0), 0)
         printer.prepare(start)
-        emit(log.sights(start, seeks=_is_whole(found[0])) if found else ())
+        emit(log.sights(start, seeks=_is_intact(latest[0])) if latest else ())
         printer.finish()
         if options["follow"]:
             _follow(printer, emit, options["idle"])
-        elif count and not found:
+        elif count and not latest:
             note_no_match(wanted)
     return _refuse_damage(logs)
 
 
-def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle: float | None) -> None:
-    """Print what is added until nothing is for `idle` seconds, or Ctrl-C."""
-    log, gaps, heard = printer.log, 0, time.monotonic()
-    whole = (
-        [log.outline.last]
-        if log.outline.last
-        else newest(log.snapshot, log.directory, 1, _is_whole)
-    )
-    log.count_fsyncs(number_of_position(whole[0].position) if whole else 0)
-    follower = Follower(OsFilesystem(), log.directory, whole[0] if whole else None)
-    while idle is None or time.monotonic() - heard <= idle:
-        for _, added in groupby(follower.added(), lambda x: number_of_position(x.position)):
+def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle_s: float | None) -> None:
+    """Print new frames as they are appended, until Ctrl-C or until none has come for `idle_s` seconds."""
+    log = printer.log
+    last_frame_at = time.monotonic()
+    last = _last_intact_frame(log)
+    log.count_fsyncs(_segment_of(last) if last else 0)
+    follower = Follower(OsFilesystem(), log.directory, last)
+    reported_gaps = 0
+    while idle_s is None or time.monotonic() - last_frame_at <= idle_s:
+        for _, added in groupby(follower.added(), _segment_of):
             for sights in batched(added, FOLLOWED_MAX, strict=False):
                 if printer.has_entries:
                     for sight in sights:
                         log.outline.take(sight)
-                    printer.ask({group for x in sights if (group := group_of(x)) is not None})
+                    groups = {group for group in map(group_of, sights) if group is not None}
+                    printer.ask_status(groups)
                 emit(list(sights))
-                heard = time.monotonic()
-        if follower.gaps > gaps:
-            gaps = follower.gaps
+                last_frame_at = time.monotonic()
+        if follower.gaps > reported_gaps:
+            reported_gaps = follower.gaps
             note("some segments were compacted away before they could be read")
         time.sleep(POLL_S)
 
 
-def _is_whole(sight: Sight) -> bool:
+def _last_intact_frame(log: Log) -> Sight | None:
+    """Return the frame after which following begins; None if the log has no intact frame."""
+    if log.outline.last:
+        return log.outline.last
+    frames = newest(log.snapshot, log.directory, 1, _is_intact)
+    return frames[0] if frames else None
+
+
+def _segment_of(sight: Sight) -> int:
+    return number_of_position(sight.position)
+
+
+def _is_intact(sight: Sight) -> bool:
     return sight.damage is None

@@ -11,8 +11,8 @@ from cluster.operate.wal_entries import Commits, Decoded, Evidence, Outline, tak
 from cluster.operate.wal_owner import OwnerReport, ask_effects, data_dir_of, recorded_end
 from cluster.operate.wal_table import shown
 from dashboard.cli.common.output import note
-from dashboard.cli.repair.log_files import told
-from dashboard.cli.repair.wal_check import checked
+from dashboard.cli.repair.log_files import as_command_errors
+from dashboard.cli.repair.wal_check import check_log
 from node.kv.actions import Action
 from node.kv.effects import Effect
 from wal.bookmark import read_bookmark
@@ -44,34 +44,37 @@ class Filter:
         return self.key is not None or bool(self.kinds)
 
     def admits(self, sight: Sight) -> bool:
-        """Tell from the header whether a frame may match. Any entry may have been in an unreadable one."""
+        """Tell from its header whether a frame may match. A frame with an unreadable header always may."""
         if (header := sight.header) is None:
             return True
         if self.group is not None and self.group != group_of(sight):
             return False
-        first, wanted = header.base_index, self.indexes
-        return wanted is None or (
-            header.kind in (Kind.BATCH, Kind.TRUNCATE, Kind.RELEASE)
-            and first < wanted.stop
-            and first + max(header.count, 1) > wanted.start
-        )
+        if self.indexes is None:
+            return True
+        if header.kind not in (Kind.BATCH, Kind.TRUNCATE, Kind.RELEASE):  # the others have no index
+            return False
+        stop = header.base_index + max(header.count, 1)
+        return header.base_index < self.indexes.stop and stop > self.indexes.start
 
     def matches(self, kind: Kind, index: int, action: Action) -> bool:
         """Tell whether an action of an admitted frame matches. One operation in a transaction is enough."""
         if index and self.indexes is not None and index not in self.indexes:
             return False
-        return not self.needs_entries or any(
-            (self.key is None or part.uses(self.key))
-            and (not self.kinds or part.kind in self.kinds or kind.name.lower() in self.kinds)
-            for part in action.with_parts()
-        )
+        if not self.needs_entries:
+            return True
+        admits_any_kind = not self.kinds or kind.name.lower() in self.kinds
+        for part in action.with_parts():
+            has_key = self.key is None or part.uses(self.key)
+            if has_key and (admits_any_kind or part.kind in self.kinds):
+                return True
+        return False
 
 
 class Log:
     """One log, as it was when the command began."""
 
     def __init__(self, directory: str, evidence: Evidence, before: OwnerReport | None) -> None:
-        """`before` was asked before the files are read, so they have all that it calls durable."""
+        """Open a log. `before` is the cluster's status from just before, so the files have all that it calls durable."""
         self.directory = directory
         self.outline = Outline(directory, evidence)
         self.node_dir = Path(directory).resolve().parent
@@ -82,8 +85,8 @@ class Log:
         """The status of its node."""
         self._stored_end = before.stored_end(directory) if before else 0
         self._recorded_end = recorded_end(directory)
-        self._end = 0
-        with told(directory):
+        self._read_end = 0
+        with as_command_errors(directory):
             self.snapshot = Snapshot(OsFilesystem(), directory)
             self.segments = segment_numbers(self.snapshot, directory)
             self.is_plain = is_plain(self.snapshot, directory)
@@ -93,18 +96,18 @@ class Log:
                     self.outline.durable = max(self.outline.durable, bookmark.end)
             except CorruptLogError as error:
                 self.damage = error.reason
-        self._proved_end = max(self.outline.durable, self._stored_end)
+        self._durable_end = max(self.outline.durable, self._stored_end)
 
     def sights(self, start: int = 0, *, seeks: bool = False) -> Iterator[Sight]:
-        """Yield the frames from a position on, and note any damage. See `walk` for `seeks`."""
-        durable = max(self._proved_end, self._recorded_end)
+        """Yield the frames from position `start` on, and record the first damage. See `walk` for `seeks`."""
+        durable = max(self._durable_end, self._recorded_end)
         for sight in walk(self.snapshot, self.directory, start, durable, seeks=seeks):
             if sight.proved:
                 self.damage = self.damage or str(sight.damage)
-            self._end = max(self._end, sight.position + (sight.size or 0))
+            self._read_end = max(self._read_end, sight.position + (sight.size or 0))
             yield sight
-        if 0 < self._end < self._proved_end and not self._is_released(self._proved_end):
-            known = position_text(self._proved_end)
+        if 0 < self._read_end < self._durable_end and not self._is_released(self._durable_end):
+            known = position_text(self._durable_end)
             self.damage = self.damage or f"its end is missing: it was durable up to {known}"
 
     def _is_released(self, position: int) -> bool:
@@ -114,9 +117,9 @@ class Log:
         return number in self.segments and not OsFilesystem().exists(path)
 
     def verify(self) -> None:
-        """Check all of it, as `wal verify` does."""
+        """Check the whole log as `wal verify` does, and record any damage."""
         try:
-            checked(OsFilesystem(), self.directory, self._stored_end)
+            check_log(OsFilesystem(), self.directory, self._stored_end)
         except CorruptLogError as error:
             self.damage = error.reason
         except IdentityMismatchError as error:
@@ -127,27 +130,30 @@ class Log:
             note(f"{self.directory}: not verified: {error.strerror}")
 
     def note_unlisted(self) -> None:
-        """Say so if its node has written frames that are not in the files. Call it after reading to the end."""
+        """Print a note if the node has frames only in its memory. Call it after reading the log to its end."""
         wal = self.owner.snapshot.wal if self.owner and self.owner.snapshot else None
-        if wal is not None and wal.unsynced_bytes and 0 < self._end < wal.head_position:
+        if wal is not None and wal.unsynced_bytes and 0 < self._read_end < wal.head_position:
             note(
                 f"the newest entries of {self.node_dir.name} are not in its files: with --power-loss,"
                 " a node keeps what it has not synced in memory"
             )
 
-    def study(self, start: int = 0) -> None:
-        """Read from the segment of `start` to the end, because later records decide the fate of an entry."""
-        for sight in walk(self.snapshot, self.directory, start >> 32 << 32):
+    def scan_from(self, start: int = 0) -> None:
+        """Read from the segment of `start` to the end, because later records show whether an entry was discarded."""
+        segment_start = position_at(number_of_position(start), 0)
+        for sight in walk(self.snapshot, self.directory, segment_start):
             self.take(sight)
 
     def take(self, sight: Sight) -> None:
-        """Learn from the next frame."""
+        """Add the next frame to the outline. A segment's first frame also gives the cluster's id."""
         self.outline.take(sight)
-        if not self.cluster_id and sight.frame and sight.frame.begins_segment(sight.position >> 32):
+        if self.cluster_id or not sight.frame:
+            return
+        if sight.frame.begins_segment(number_of_position(sight.position)):
             self.cluster_id = decode_checkpoint(sight.frame.body).identity.cluster_id.hex()
 
     def selected(self, sight: Sight, wanted: Filter) -> list[tuple[int, Action]] | None:
-        """Return the matching actions of a frame; None if the frame is not shown."""
+        """Return the matching actions of a frame with their indexes; None if the filter hides the frame."""
         if not wanted.admits(sight):
             return None
         if sight.header is None or sight.damage:
@@ -155,47 +161,54 @@ class Log:
         kind, actions = sight.header.kind, self.outline.decode(sight)
         if wanted.indexes is None and not wanted.needs_entries:
             return actions or None
-        return [x for x in actions if wanted.matches(kind, *x)] or None
+        matching = [
+            (index, action) for index, action in actions if wanted.matches(kind, index, action)
+        ]
+        return matching or None
 
     def decoded(self, sights: Iterable[Sight], wanted: Filter) -> Iterator[Decoded]:
-        """Yield the matching frames with their meaning."""
+        """Yield the matching frames, with their entries decoded."""
         for sight in sights:
             if (actions := self.selected(sight, wanted)) is not None:
                 self.count_fsyncs(number_of_position(sight.position))
                 yield self.outline.explain(sight, actions)
 
     def count_fsyncs(self, segment: int) -> None:
-        """Let the outline know the fsyncs of a segment."""
+        """Read the fsyncs of a segment into the outline, unless it has them, so that it can number them."""
         if segment != self.outline.segment:
             for sight in walk_segment(self.snapshot, self.directory, position_at(segment, 0)):
                 self.outline.take_sync(sight)
 
 
-def inform(logs: Sequence[Log], report: OwnerReport | None, groups: Iterable[int]) -> None:
-    """Add what the cluster that owns the logs says of their entries, with the effects in `groups`.
+def add_cluster_status(
+    logs: Sequence[Log], report: OwnerReport | None, groups: Iterable[int]
+) -> None:
+    """Add the running cluster's commit and durable indexes to the logs' outlines, and the effects of entries in `groups`.
 
-    Call it after reading them.
+    Call it after reading the logs. `report` is None if the cluster does not answer.
     """
-    owned = [log for log in logs if log.cluster_id and log.outline.is_raft]
-    if report is None and data_dir_of(log.directory for log in owned):
+    raft_logs = [log for log in logs if log.cluster_id and log.outline.is_raft]
+    if report is None and data_dir_of(log.directory for log in raft_logs):
         note(
             "the cluster does not answer, and a WAL has no commit index, so some fates are unknown (–),"
             " and entries without an effect are not marked"
         )
-    if report is None or not owned or report.cluster_id != owned[0].cluster_id:
+    if report is None or not raft_logs or report.cluster_id != raft_logs[0].cluster_id:
         return
-    evidence = owned[0].outline.evidence
+    evidence = raft_logs[0].outline.evidence
     take_status(evidence, report.frame)
     ask_effects(evidence, report.data_dir, report.frame, groups)
-    for log in owned:
+    for log in raft_logs:
         log.outline.take_durable(report.node_of(log.directory))
 
 
 def note_forgotten(commits: Commits, index: int) -> None:
-    """Say so if the nodes no longer know the effect of a committed entry that was shown."""
-    first = min((each.known.start for each in commits.effects if each.known), default=0)
-    if index < first:
-        note(f"the nodes no longer know which entries before {first:,} had no effect")
+    """Print a note if the entry at `index` is older than the effects that the nodes remember."""
+    first_known = min(
+        (effects.known.start for effects in commits.effects if effects.known), default=0
+    )
+    if index < first_known:
+        note(f"the nodes no longer know which entries before {first_known:,} had no effect")
 
 
 def action_document(action: Action, effect: Effect | None) -> Document:
@@ -205,7 +218,7 @@ def action_document(action: Action, effect: Effect | None) -> Document:
 
 
 def note_no_match(wanted: Filter) -> None:
-    """Say why the output is empty, if a filter is the cause."""
+    """Explain an empty output, if a filter is the cause."""
     if wanted != Filter():
         note(
             'nothing matches; "raftdeck wal stat" shows the groups and indexes that a log still has'
