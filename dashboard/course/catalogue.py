@@ -86,7 +86,8 @@ def source_of(where: str) -> bytes:
         return path.read_bytes()
     document = msgspec.to_builtins(load(path))
     del document["name"]
-    steps, cluster = document.pop("step"), document.pop("cluster", None)
+    steps = document.pop("step")
+    cluster = document.pop("cluster", None)
     lines = list(_assignments(document))
     if cluster is not None:
         lines += ["", "[cluster]", *_assignments(cluster)]

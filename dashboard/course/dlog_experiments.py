@@ -31,15 +31,19 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
         raise UsageError(
             "disks needs a load of records; begin with: tune --load on --load-type records"
         )
-    for _ in range(ATTEMPTS):
+    attempts = 0
+    while True:
         start = lab.wait_for(lambda frame: bool(sequencers(frame)))
         first = _after(lab, start, SETTLE_MS, knobs.writers)
         last = _after(lab, first, SPAN_MS, BATCHES_MIN * knobs.writers)
-        if _terms(start) == _terms(last):
+        if _terms(start) == _terms(last):  # no sequencer has changed during the measurement
             break
-    else:
-        yield "the sequencers keep changing, so these results may mislead"
-    new_bytes, partitions_by_sequencer = _written(last) - _written(first), sequencers(last)
+        attempts += 1
+        if attempts == ATTEMPTS:
+            yield "the sequencers keep changing, so these results may mislead"
+            break
+    new_bytes = _written(last) - _written(first)
+    partitions_by_sequencer = sequencers(last)
     busy = sorted(
         node for node in new_bytes if new_bytes[node] >= knobs.value_bytes
     )  # a seal writes less

@@ -172,7 +172,8 @@ class DurableKV:
         """Apply one record to the dictionary, and update the sizes that decide on compaction."""
         op, key_len = _HEAD.unpack_from(record)
         value_start = _HEAD.size + key_len
-        key, value = record[_HEAD.size : value_start], record[value_start:]
+        key = record[_HEAD.size : value_start]
+        value = record[value_start:]
         self._logged_bytes += len(record)
         old_value = self._items.pop(key, None)
         if old_value is not None:
@@ -184,7 +185,8 @@ class DurableKV:
 
 def _encode(op: int, key: bytes, value: bytes) -> bytes:
     """Return an operation as a record, in the format at the top of this file."""
-    key, value = as_bytes("key", key), as_bytes("value", value)
+    key = as_bytes("key", key)
+    value = as_bytes("value", value)
     return _HEAD.pack(op, len(key)) + key + value
 
 
@@ -231,7 +233,8 @@ def write_command(directory: str, *, unsafe: bool) -> None:
     number = len(store)
     while True:
         number += 1
-        key, value = b"key %d" % number, b"value %d" % number
+        key = b"key %d" % number
+        value = b"value %d" % number
         if unsafe:
             unlogged.append((key, value))  # only in the memory of this process
             if len(unlogged) == BATCH_ENTRIES_MAX:

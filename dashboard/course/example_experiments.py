@@ -53,7 +53,8 @@ def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
     from cluster.testing.check.judge import Rules, judge
     from cluster.testing.check.recorder import HistoryRecorder
 
-    held, history = list[_Message](), io.StringIO()
+    held: list[_Message] = []
+    history = io.StringIO()
     flags = argparse.Namespace(r=2, w=2, wait=wait)
     nodes = {name: _HeldNode(name, flags, held) for name in ("n0", "n1", "n2")}
     recorder = HistoryRecorder(history, count().__next__, "register")

@@ -125,7 +125,8 @@ def disk_failures(
     life_years: Annotated[float, Meta(ge=0.1, le=1_000)],
 ) -> Iterator[str]:
     """Draw a random life for each disk, replace those that fail, and count the failures of a year."""
-    rng, failures_per_hour = random.Random(), 1 / (life_years * HOURS_PER_YEAR)
+    rng = random.Random()
+    failures_per_hour = 1 / (life_years * HOURS_PER_YEAR)
     failure_times_h = sorted(rng.expovariate(failures_per_hour) for _ in range(disks))
     failures = 0
     while failure_times_h[0] < HOURS_PER_YEAR:
@@ -160,7 +161,8 @@ def _paper_on_host(lab: Lab) -> Iterator[str]:
         size = f"{row['value_bytes']:,} B"
         yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.3f}  {grouped:>12,.1f}"
     largest = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
-    logs, grouped = largest["logs"]["mb_per_s"], largest["grouped"]["mb_per_s"]
+    logs = largest["logs"]["mb_per_s"]
+    grouped = largest["grouped"]["mb_per_s"]
     yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
     yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * largest['nodes']:,.0f} MB/s from Raft"
 
@@ -178,7 +180,8 @@ def _paper_emulated(lab: Lab) -> Iterator[str]:
     }
     yield "kB/s, emulated        logs, added up    Raft"
     for bottleneck, nodes in product(("cards", "disks"), (3, 5)):
-        logs, raft = kb_per_s[bottleneck, nodes, "WAL"], kb_per_s[bottleneck, nodes, "SMR"]
+        logs = kb_per_s[bottleneck, nodes, "WAL"]
+        raft = kb_per_s[bottleneck, nodes, "SMR"]
         label = f"busy {'NICs' if bottleneck == 'cards' else bottleneck}, {nodes} nodes"
         yield f"{label:<22}{logs:>14,.0f}  {raft:>6,.0f}"
     factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
@@ -193,7 +196,9 @@ def ids(
     back_ms: Annotated[int, Meta(ge=0, le=1_000)],
 ) -> Iterator[str]:
     """Make 4,096 ids in each of 10 ms. Restart with a clock that is behind, and do that again."""
-    directory, issued, now_ms = lab.place(), list[int](), cluster_time.unix_ms()
+    directory = lab.place()
+    issued: list[int] = []
+    now_ms = cluster_time.unix_ms()
     for _ in range(2):  # before and after the restart
         with closing(SparseCounter(directory)) as counter:
             snowflake = Snowflake(1, counter, lambda: now_ms)  # noqa: B023  # it must see the clock move

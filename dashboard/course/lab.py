@@ -177,7 +177,8 @@ class Lab(Closing):
 
     def _start(self, shape: LessonCluster, *, hurried: bool) -> None:
         """Launch the cluster, and connect the lab's client. A `hurried` cluster begins without slow motion."""
-        self.shape, self.is_hurried = shape, hurried and shape.slow
+        self.shape = shape
+        self.is_hurried = hurried and shape.slow
         spec = shape.spec(self.name, self.directory / CLUSTER)
         spec = replace(spec, slow=shape.slow and not hurried)
         self._running.callback(self._keep_if_used, spec.data_dir)
@@ -221,7 +222,8 @@ class Lab(Closing):
                 shutil.rmtree(path)
             else:
                 path.unlink(missing_ok=True)
-        self.is_disturbed, self.is_used = False, True
+        self.is_disturbed = False
+        self.is_used = True
         self.check_interrupt()
         if shape is not None:
             self._start(shape, hurried=hurried)

@@ -194,7 +194,9 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         starts = [index for index, step in enumerate(self.step) if step.part]
         ends = [*starts[1:], len(self.step)]
         part_index = [part.name for part in self.parts].index(part_name)
-        part, start, end = self.parts[part_index], starts[part_index], ends[part_index]
+        part = self.parts[part_index]
+        start = starts[part_index]
+        end = ends[part_index]
         first, *others = self.step[start:end]
         shapes = [self.cluster, *(step.cluster for step in self.step[: start + 1] if step.cluster)]
         return replace(
@@ -325,7 +327,7 @@ def _check(lesson: Lesson) -> None:
         raise ValueError(f"needs: choose from: {', '.join(EXTRAS)}")
     if statements(lesson.title + lesson.production + lesson.exercise):
         raise ValueError("only the texts of a step can have a statement in [[ ]]")
-    names = set[str]()
+    names: set[str] = set()
     for number, step in enumerate(lesson.step, 1):
         if step.part or step.cluster:  # the names of earlier steps end here
             names = set()

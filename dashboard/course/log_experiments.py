@@ -198,7 +198,8 @@ def compare(
         )
     yield from dict.fromkeys(line for median in medians for line in median.missing)
     baseline, *others = trials_by_row
-    low, high = min(trials_by_row[baseline]).rate, max(trials_by_row[baseline]).rate
+    low = min(trials_by_row[baseline]).rate
+    high = max(trials_by_row[baseline]).rate
     overlapping = [
         name
         for name in others
@@ -229,7 +230,9 @@ def trial(place: Path, policy_text: str, records: int) -> Trial:
     log, _ = Log.open(fs, str(place), OWNER, OpenOptions(policy, clock=time.monotonic_ns))
     try:
         index = _warm_up(log, policy)
-        syncs, calls, began = log.stats().syncs, fs.calls.total, time.perf_counter()
+        syncs = log.stats().syncs
+        calls = fs.calls.total
+        began = time.perf_counter()
         _write(log, index, records)
         rate = records / (time.perf_counter() - began)
         cached = sum(map(cached_bytes, place.glob("*.wal")))

@@ -95,7 +95,8 @@ class Answer:
         """Return a sentence on how the prediction compares with the measurement."""
         if self.measured is None:
             return ""
-        guess, actual = number_of(self.predicted or ""), number_of(self.measured)
+        guess = number_of(self.predicted or "")
+        actual = number_of(self.measured)
         if self.predicted == self.measured or (guess is not None and guess == actual):
             return "Your prediction was right."
         if guess is None or actual is None:
@@ -204,7 +205,8 @@ class _Run:
 
     def _prepare(self, number: int) -> None:
         """Bring the cluster into the state that a slide's first text describes."""
-        lab, audience = self.lab, self.audience
+        lab = self.lab
+        audience = self.audience
         step = self.lesson.step[number - 1] if number <= len(self.lesson.step) else Step()
         if step.cluster is not None and self.is_lab_current:
             audience.progress("starting again …")
@@ -228,8 +230,10 @@ class _Run:
 
         In a lesson that introduces terms, the audience sees a picture of the cluster instead of lines about logs.
         """
-        lab, audience = self.lab, self.audience
-        step, unknown_terms = self.lesson.step[number - 1], self.lesson.unknown_after(number)
+        lab = self.lab
+        audience = self.audience
+        step = self.lesson.step[number - 1]
+        unknown_terms = self.lesson.unknown_after(number)
         statements = await_statements(step.say + step.ask, lab)
         audience.begin(step)
         for title in filter(None, (step.part.title if step.part else "", step.title)):
@@ -317,7 +321,8 @@ def _await_messages_and_logs(
     step: Step, lab: Lab, earlier: list[MessageRecord], command_output: list[str]
 ) -> list[str]:
     """Return the lines for the step's messages and logs, once no message is in flight and every `proof` matches."""
-    earlier_fates, lines = {record.sequence: record.fate for record in earlier}, list[str]()
+    earlier_fates = {record.sequence: record.fate for record in earlier}
+    lines: list[str] = []
 
     def is_complete(frame: ClusterFrame) -> bool:
         records = _messages(step, lab)

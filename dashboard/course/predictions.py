@@ -57,7 +57,8 @@ def _number(typed: str, unit: str) -> str | None:
     if re.fullmatch(r"0?,\d+|\d+,\d{1,2}", digits):  # a decimal comma
         digits = digits.replace(",", ".")
     digits += multiplier.replace("K", "k")
-    value, factor = number_of(digits), _factor(typed_unit.lower(), unit.lower())
+    value = number_of(digits)
+    factor = _factor(typed_unit.lower(), unit.lower())
     if value is None or factor is None:
         return None
     return digits if factor == 1 else f"{value * factor:,.9f}".rstrip("0").rstrip(".")

@@ -63,7 +63,8 @@ def change_members(lab: Lab, command: str) -> Iterator[str]:
     yield f"$ raftdeck {command}"
     count = 0
     with ThreadPoolExecutor(1) as pool:
-        running, is_over = pool.submit(lab.must, command), False
+        running = pool.submit(lab.must, command)
+        is_over = False
         while not is_over:
             is_over = bool(wait([running], LOOK_S).done)
             current = _membership_text(_leader_state(lab.cluster.frame())) or previous

@@ -47,7 +47,8 @@ _READ_ONLY: Final = re.compile(
 
 def origin(lesson: Lesson, number: int) -> tuple[int, LessonCluster | None]:
     """Return the step from which slide `number` inherits its state, and the cluster on which that begins."""
-    first, shape = 1, lesson.cluster
+    first = 1
+    shape = lesson.cluster
     for step_number, step in enumerate(lesson.step[:number], 1):
         if step.cluster or step.part:
             first = step_number
@@ -74,7 +75,8 @@ class _Replay:
     """Runs the earlier steps of a lesson without an audience."""
 
     def __init__(self, lab: Lab, timeout_s: float) -> None:
-        self._lab, self._timeout_s = lab, timeout_s
+        self._lab = lab
+        self._timeout_s = timeout_s
         self._is_holding = False
         """Whether the replay has stopped the timers, which the script has not."""
 
@@ -107,7 +109,8 @@ class _Replay:
 
     def _experiment(self, step: Step) -> None:
         """Repeat a step's changes to the cluster, and leave out what only measures."""
-        lab, using = self._lab, step.using
+        lab = self._lab
+        using = step.using
         if step.replay is not None:
             for line in step.replay:
                 self._command(line)
@@ -152,7 +155,8 @@ class _Replay:
 
     def _run(self, line: CommandLine) -> None:
         """Run a command in the fastest way that has the same effect. A read-only command is skipped."""
-        lab, command = self._lab, line.shared
+        lab = self._lab
+        command = line.shared
         if _READ_ONLY.match(line.text):
             return
         if lab.shape is not None and isinstance(command, Query) and command.wait:

@@ -71,7 +71,8 @@ class LabStage(Stage):
 
     def __init__(self, lab: _Lab) -> None:
         super().__init__(lab.cluster, lab.client, waits=False, fault_s=FOR_MS_MAX // 1000)
-        self._lab, self._lines = lab, list[str]()
+        self._lab = lab
+        self._lines: list[str] = []
         self.tell = self.show
 
     def plays(self, line: CommandLine) -> bool:
@@ -83,7 +84,8 @@ class LabStage(Stage):
         self._lines = []
         for _ in self._perform(step):
             self._lab.check_interrupt()
-            shown, self._lines = self._lines, []
+            shown = self._lines
+            self._lines = []
             yield from shown
             time.sleep(0.05)
         yield from self._lines

@@ -121,7 +121,8 @@ def corrections(stated: Iterable[str], frame: ClusterFrame) -> list[str]:
 
 def await_statements(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[str, ...]:
     """Wait until the statements of a text hold, and return them. Raises `CommandError`."""
-    stated, objections = statements(text), list[str]()
+    stated = statements(text)
+    objections: list[str] = []
 
     def holds(frame: ClusterFrame) -> bool:
         objections[:] = corrections(stated, frame)

@@ -17,7 +17,8 @@ def write_time(lab: Lab, command: str) -> Iterator[str]:
     yield f"$ raftdeck {command}"
     if command.startswith("tune "):
         list(tune(lab, command.removeprefix("tune ")))  # the laboratory shows its figures
-        start_ms, measured = 0, lab.measured.pop()
+        start_ms = 0
+        measured = lab.measured.pop()
     else:
         lab.must(command)
         start_ms = lab.cluster.frame().unix_ms + SETTLE_MS + SPAN_MS
@@ -40,7 +41,8 @@ def write_time(lab: Lab, command: str) -> Iterator[str]:
 def figures_of(frame: ClusterFrame) -> Reading:
     """Return the figures of one frame, with the latency to which the parts of its write add up."""
     assert frame.write_time is not None
-    history, latency = History(), frame.write_time.latency_ms
+    history = History()
+    latency = frame.write_time.latency_ms
     history.add(frame)
     writes, _, p99, *others = reading(history, frame.unix_ms)
     # The p99 covers another time than the samples do, so it may contradict them.

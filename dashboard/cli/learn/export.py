@@ -176,7 +176,8 @@ def _film(theme: str, options: dict[str, Any]) -> Film:
     from dashboard.screen.film import Film
 
     size = Size(*_parse_size(options["size"]))
-    group, ascii_only = options["group"], options["ascii_only"]
+    group = options["group"]
+    ascii_only = options["ascii_only"]
     is_loop = options["svg"] is not None and options["until"] is not None
     mode: Mode = "live" if is_loop else "replay"  # a loop is never paused
     return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode=mode)
@@ -231,7 +232,8 @@ def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
             moments = [at_ms or span[1]]
         else:
             moments = _moments(max(span[0], at_ms or 0), max(span[0], until_ms), options)
-        screens, seen_ms = list[tuple["Row", ...]](), -1
+        screens: list[tuple[Row, ...]] = []
+        seen_ms = -1
         for moment in moments:
             frame = _advance_to(film, recording, span, moment, seen_ms)
             screens.append(screens[-1] if frame.unix_ms == seen_ms else film.rows(frame))
@@ -262,11 +264,9 @@ def _time_range(recording: Recording, options: dict[str, Any]) -> _TimeRange:
     """Read `--at` and `--until`, and refuse a moment that the recording does not have."""
     from cluster.emulator.status.narrator import clock_text
 
-    at_ms, until_ms, run = (
-        _parse_moment("at", options),
-        _parse_moment("until", options),
-        options["run"],
-    )
+    at_ms = _parse_moment("at", options)
+    until_ms = _parse_moment("until", options)
+    run = options["run"]
     if until_ms is not None and until_ms <= (at_ms or 0):
         raise CommandError(
             Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
@@ -274,7 +274,8 @@ def _time_range(recording: Recording, options: dict[str, Any]) -> _TimeRange:
     if (span := recording.span()) is None:
         raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
     times = [*span, *(event.unix_ms for event in recording.events())]
-    zero_ms, end_ms = min(times), max(times)
+    zero_ms = min(times)
+    end_ms = max(times)
     first_ms = zero_ms if span[0] - zero_ms <= STARTING_MS else span[0]
     for name, moment_ms in (("at", at_ms), ("until", until_ms)):
         if moment_ms is not None and not first_ms <= zero_ms + moment_ms <= end_ms:

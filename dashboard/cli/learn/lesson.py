@@ -144,7 +144,8 @@ def lesson_command(
     if flags["listing"] or (name is None and not is_interactive and not flags["auto"]):
         return _list(lessons, name, flags)
     _check_commands(lessons, name or "all")
-    learner, answers_by_lesson = Learner(waits=is_interactive), dict[str, list["Answer"]]()
+    learner = Learner(waits=is_interactive)
+    answers_by_lesson: dict[str, list[Answer]] = {}
     chosen_lessons = lesson_list.chosen(name, learner, _require_extras)
     with (
         contextlib.suppress(LeftError),
@@ -305,7 +306,9 @@ def _present(name: str, data: Path | None, start: int | None, *, light: bool, la
     for lesson in lessons:
         _require_extras(lesson)
     require_terminal(f"raftdeck lesson {name} --auto")
-    room, session, is_track = Room(), _Session(start), len(lessons) > 1
+    room = Room()
+    session = _Session(start)
+    is_track = len(lessons) > 1
     with single_keys(), contextlib.suppress(LeftError):
         for number, lesson in enumerate(lessons, 1):
             next_hint = ""
@@ -371,7 +374,8 @@ def _present_on_dashboard(
     from dashboard.screen.slide_show import SlideShow
 
     question = "its data will be removed, but its recording and your place are kept"
-    start, reached = session.start or left_at(lesson) or 1, partial(note_slide, lesson)
+    start = session.start or left_at(lesson) or 1
+    reached = partial(note_slide, lesson)
     with (
         _recorded(lesson) as keep,
         _lab(lesson, data, start, keep=keep) as lab,

@@ -30,7 +30,7 @@ from dashboard.course.scripted import CommandLine
 
 def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
     """Raise `UsageError` for the first command that `program` would refuse. `where` names the lesson."""
-    names = set[str]()
+    names: set[str] = set()
     for number, step in enumerate(lesson.step, 1):
         if step.part or step.cluster:  # the names of earlier steps end here
             names = set()

@@ -106,8 +106,10 @@ def chosen(
         show_tracks()
     else:
         show_lessons(track)
-    lessons, taken = lessons_of(track or "all"), set[str]()
-    names, position = [lesson.name for lesson in lessons], 0
+    lessons = lessons_of(track or "all")
+    taken: set[str] = set()
+    names = [lesson.name for lesson in lessons]
+    position = 0
     default: Lesson | None = next_of(lessons, finished()) or lessons[0]
     while default is not None:
         typed = learner.read(f"Enter: {default.name} · LESSON · TRACK · l: list · q: quit> ")

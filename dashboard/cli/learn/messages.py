@@ -70,7 +70,8 @@ def messages(**options: Any) -> None:
     names, node_kind = _senders(options)
     if why := node_kind.lacks("messages"):
         raise UsageError(f"{why}; see: raftdeck logs")
-    nodes, kinds = _nodes(options["nodes"], names), _kinds(options, node_kind)
+    nodes = _nodes(options["nodes"], names)
+    kinds = _kinds(options, node_kind)
     printed = 0
     for batch in _batches(options):
         records = filtered(batch, nodes, kinds, options["group"])

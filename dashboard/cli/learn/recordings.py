@@ -181,7 +181,8 @@ def show(run: str, as_json: bool) -> None:
     from collections import Counter
 
     with open_recording(run) as recording:
-        span, events = recording.span(), recording.events()
+        span = recording.span()
+        events = recording.events()
         kinds = dict(sorted(Counter(event.kind for event in events).items()))
         document = {
             "schema": "raftdeck.run/1",

@@ -67,7 +67,8 @@ class Runner:
         """Run `raftdeck WORDS --json`, and return its rows with the machine's facts. Raises `CommandError`."""
         command = " ".join(("raftdeck", *words))
         self.say(f"  $ {command}")
-        facts, began = {**machine(self.directory), **self.facts, "quick": quick}, time.monotonic()
+        facts = {**machine(self.directory), **self.facts, "quick": quick}
+        began = time.monotonic()
         takes_data_option = words[0] != "test" and words[1] not in _WITHOUT_FILES
         data_option = ["--data", str(self.directory)] if takes_data_option else []
         code, output, last_line = self._call([*words, *data_option, "--json"])
@@ -82,7 +83,8 @@ class Runner:
             text = f"`{command}` found a wrong result, so its measurements do not count; run it to see the failed check."
             raise CommandError(Exit.FAILED, text)
         load_before_and_after = facts.pop("load_before"), round(os.getloadavg()[0], 2)
-        today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)
+        today = datetime.now(UTC).date().isoformat()
+        seconds = round(time.monotonic() - began, 1)
         rows = rows_of(document)
         return Measurement(
             command, today, self.commit, seconds, load_before_and_after, facts, rows, EDITION
@@ -101,7 +103,8 @@ class Runner:
                 stderr=subprocess.PIPE,
                 process_group=0,
             )
-            timer, last_line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
+            timer = threading.Timer(COMMAND_S_MAX, _end, [child])
+            last_line = ""
             assert child.stderr is not None
             try:
                 timer.start()
@@ -154,7 +157,8 @@ def measure_all(
     runner: Runner, wanted: Mapping[str, Run], stored: dict[str, Measurement], out: Path | None
 ) -> tuple[dict[str, Measurement], dict[str, str]]:
     """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
-    runs, failures = {}, {}
+    runs = {}
+    failures = {}
     for number, (name, run) in enumerate(wanted.items(), 1):
         runner.say(f"[{number}/{len(wanted)}] {name}")
         try:

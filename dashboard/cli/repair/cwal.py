@@ -209,7 +209,8 @@ def _cwal_lines(document: Document) -> Iterator[str]:
 def cwal_dump(paths: tuple[str, ...], limit: int | None, *, as_hex: bool, jsonl: bool) -> None:
     """Print one line per entry: its position, size and first bytes."""
     _check_readable(*paths)
-    stop, fs = CwalStop(), OsFilesystem()
+    stop = CwalStop()
+    fs = OsFilesystem()
     with as_command_errors(paths[0]):
         if len(paths) == 1:
             with closing(read_file(fs, paths[0], stop)) as entries:

@@ -101,7 +101,8 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
     entries, and so another root. The entries that two nodes both have must be equal. Ledgers that a change of the
     engine has ended are checked too, but they satisfy --since only while there is no present one.
     """
-    earlier, directories = _read_earlier_head(since), list(_ledger_directories(cluster))
+    earlier = _read_earlier_head(since)
+    directories = list(_ledger_directories(cluster))
     ledgers: dict[Path, CheckedLedger] = {}
     flaws: dict[Path, str] = {}
     trees: dict[Path, MerkleTree] = {}

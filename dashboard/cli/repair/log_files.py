@@ -180,7 +180,9 @@ class WatchedFilesystem(OsFilesystem):
     def __init__(self, activity: str) -> None:
         """`activity` begins the progress line, as in "verifying"."""
         super().__init__()
-        self._activity, self._began, self._bytes = activity, time.monotonic(), 0
+        self._activity = activity
+        self._began = time.monotonic()
+        self._bytes = 0
         self._has_phases = False
         progress.step(activity)
 

@@ -103,7 +103,8 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     """Print what a backup contains, and what it lacks."""
     from dataclasses import asdict
 
-    spec, manifest = backup.spec, backup.logs.manifest
+    spec = backup.spec
+    manifest = backup.logs.manifest
     nodes = len(spec.wanted_voters)
     if as_json:
         document = {

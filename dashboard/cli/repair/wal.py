@@ -71,7 +71,8 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     A torn tail, which was never synced, is reported and does not count as damage.
     """
     directory = log_directory(directory)
-    fs, owner = WatchedFilesystem("verifying"), ask_owner([directory])
+    fs = WatchedFilesystem("verifying")
+    owner = ask_owner([directory])
     recorded = recorded_end(directory)
     checksum_choice = checksum.only_reference() if reference else nullcontext()
     with as_command_errors(directory), checksum_choice:
@@ -118,7 +119,8 @@ def _damage_document(directory: str, error: CorruptLogError | IdentityMismatchEr
 def _damage_lines(document: Document) -> Iterator[str]:
     """Yield the text output of `wal verify` for a damaged log."""
     damage = document["damage"]
-    at, evidence = damage["at"], damage["evidence"]
+    at = damage["at"]
+    evidence = damage["evidence"]
     yield f"damaged    {document['directory']}"
     if at is not None:
         yield f"where      {at['segment']}, byte {at['byte']}"
@@ -170,7 +172,8 @@ def _records_document(found: Recovered) -> Document:
 def _records_lines(document: Document) -> Iterator[str]:
     """Yield the index range and the lost records of a log of open_wal."""
     if records := document.get("records"):
-        first, last = records["first"], records["last"]
+        first = records["first"]
+        last = records["last"]
         indexes = f"{first} to {last}" if first <= last else f"none; the next is {first}"
         yield f"records    {indexes}"
         for lost in document["lost"]:
@@ -185,7 +188,8 @@ def _unstarted_lines(document: Document) -> Iterator[str]:
 
 def _intact_lines(document: Document) -> Iterator[str]:
     """Yield the text output of `wal verify` for an intact log."""
-    end, torn = document["end"], document["torn_tail"]
+    end = document["end"]
+    torn = document["torn_tail"]
     yield f"intact     {document['directory']}"
     yield from _records_lines(document)
     files = "1 segment" if document["segments"] == 1 else f"{document['segments']} segments"
@@ -220,7 +224,8 @@ def stat(directory: str, *, as_json: bool) -> None:
     fs = WatchedFilesystem("reading")
     with as_command_errors(directory):
         found = recovered(fs, directory)
-        segments, spares = [], []
+        segments = []
+        spares = []
         for name in fs.listdir(directory):
             if segment_number(name) is not None:
                 segments.append(_size(fs, f"{directory}/{name}"))
@@ -283,7 +288,8 @@ def _stat_lines(document: Document) -> Iterator[str]:
     if not records:
         for group in document["groups"]:
             vote = f"vote for {NUMBERED(group['vote'])}" if group["vote"] else "no vote"
-            first, last = group["released"] + 1, group["last"]
+            first = group["released"] + 1
+            last = group["last"]
             entries = f"entries {first} to {last}" if first <= last else f"no entries after {last}"
             size = f"{counted(group['batches'], 'batch', 'batches')}, {group['bytes']} bytes"
             yield f"group {group['group']:<4} term {group['term']}, {vote}, {entries}, {size}"

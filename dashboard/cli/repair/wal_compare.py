@@ -228,10 +228,12 @@ def _scan(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
     within = wanted.indexes or range(INDEX_END)
     for sight in log.sights():
         log.take(sight)
-        header, position = sight.header, sight.position
+        header = sight.header
+        position = sight.position
         if header is None or header.kind is not Kind.BATCH or header.group != wanted.group:
             continue
-        start, stop = header.base_index, header.base_index + header.count
+        start = header.base_index
+        stop = header.base_index + header.count
         if sight.damage is None:
             mib = position // MIB
             known = extents.get(mib, _Extent(position, start, stop))

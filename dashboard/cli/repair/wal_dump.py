@@ -103,7 +103,8 @@ def _echo(texts: Iterable[str]) -> None:
         for text in texts:
             batch.append(text)
             if len(batch) == ECHOED_MAX:
-                joined, batch = "".join(batch), []
+                joined = "".join(batch)
+                batch = []
                 click.echo(joined, nl=False)
     finally:
         click.echo("".join(batch), nl=False)
@@ -113,7 +114,9 @@ class _Printer:
     """Prints the frames of one log."""
 
     def __init__(self, log: Log, wanted: Filter, options: dict[str, Any]) -> None:
-        self.log, self.wanted, self.count = log, wanted, 0
+        self.log = log
+        self.wanted = wanted
+        self.count = 0
         self.has_entries = not (options["frames"] or log.is_plain)
         self._shower = Shower(OsFilesystem(), log.directory, as_hex=options["as_hex"])
         self._first_unknown: tuple[int, int] | None = None
@@ -152,7 +155,8 @@ class _Printer:
             yield from (Decoded(sight, []) for sight in sights if self.is_shown(sight))
             return
         for decoded in self.log.decoded(sights, self.wanted):
-            header, effects = decoded.sight.header, decoded.effects
+            header = decoded.sight.header
+            effects = decoded.effects
             if self._first_unknown is None and header and None in effects.values():
                 self._first_unknown = header.group, min(effects)
             yield decoded
@@ -305,7 +309,9 @@ def dump(**options: Any) -> None:
     A log of open_wal is shown as with --frames, with its trims and trimmed records.
     """
     logs, wanted, before = _open_logs(options)
-    log, start, limit = logs[0], options["start"], options["limit"]
+    log = logs[0]
+    start = options["start"]
+    limit = options["limit"]
     with as_command_errors(log.directory):
         for opened in logs:
             opened.verify()
@@ -376,7 +382,8 @@ def tail(**options: Any) -> None:
     """
     options["follow"] |= options["idle"] is not None
     logs, wanted, before = _open_logs(options)
-    log, count = logs[0], options["count"]
+    log = logs[0]
+    count = options["count"]
     with as_command_errors(log.directory):
         if len(logs) > 1:
             rows = compared(logs, before, wanted, count, from_start=False)

@@ -158,7 +158,8 @@ class Log:
             return None
         if sight.header is None or sight.damage:
             return []
-        kind, actions = sight.header.kind, self.outline.decode(sight)
+        kind = sight.header.kind
+        actions = self.outline.decode(sight)
         if wanted.indexes is None and not wanted.needs_entries:
             return actions or None
         matching = [
