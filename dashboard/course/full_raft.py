@@ -109,7 +109,8 @@ class Node:
     """One member. A single thread calls all methods, so there are no locks."""
 
     def __init__(self, name: str, names: list[str]) -> None:
-        self.name, self.names = name, names
+        self.name = name
+        self.names = names
         self.peers = [other for other in names if other != name]
         # This state is stored.
         self.term = self.commit = 0
@@ -140,7 +141,8 @@ class Node:
     def become(self, role: str, leader: str | None = None) -> None:
         """Take a role, and forget what belonged to the previous one."""
         self.role, self.leader, self.votes = role, leader, set()
-        self.postponed, self.unconfirmed = [], deque()
+        self.postponed = []
+        self.unconfirmed = deque()
         self.reset_election_timer()
 
     def reset_election_timer(self) -> None:
@@ -154,7 +156,8 @@ class Node:
 
     def step(self, peer: str, body: Body) -> None:
         """Compare the terms, and pass a member's message of the type x to on_x."""
-        kind, term = body["type"], body["term"]
+        kind = body["type"]
+        term = body["term"]
         is_from_leader = kind in ("append", "heartbeat", "snapshot")
         if term < self.term:
             if is_from_leader or kind == "pre_vote":
@@ -240,7 +243,8 @@ class Node:
         """Begin with an empty entry, whose commit also commits those of older terms."""
         self.become("leader", self.name)
         self.progress = {name: Progress(self.log.last + 1) for name in self.names}
-        self.checked_at, self.deadline = self.now, self.now + HEARTBEAT_MS
+        self.checked_at = self.now
+        self.deadline = self.now + HEARTBEAT_MS
         self.propose({})
         for peer in self.peers:
             self.send_entries(peer)
@@ -297,9 +301,11 @@ class Node:
         if self.role != "leader":
             return
         progress = self.progress[peer]
-        progress.match, progress.is_active = max(progress.match, body["index"]), True
+        progress.match = max(progress.match, body["index"])
+        progress.is_active = True
         if progress.match + 1 >= progress.next:
-            progress.next, progress.is_probing = progress.match + 1, False
+            progress.next = progress.match + 1
+            progress.is_probing = False
         self.advance_commit()
         if peer != self.name and not progress.is_probing and progress.next <= self.log.last:
             self.send_entries(peer)
@@ -308,10 +314,12 @@ class Node:
         """Probe an earlier index, unless the rejection is out of date."""
         if self.role != "leader":
             return
-        progress, index = self.progress[peer], body["index"]
+        progress = self.progress[peer]
+        index = body["index"]
         if index <= progress.match or (progress.is_probing and index != progress.next - 1):
             return
-        progress.next, progress.is_probing = max(progress.match, body["hint"]) + 1, True
+        progress.next = max(progress.match, body["hint"]) + 1
+        progress.is_probing = True
         self.send_entries(peer)
 
     def send_heartbeats(self) -> None:
@@ -333,7 +341,8 @@ class Node:
         if self.role != "leader":
             return
         progress = self.progress[peer]
-        progress.round, progress.is_active = max(progress.round, body["round"]), True
+        progress.round = max(progress.round, body["round"])
+        progress.is_active = True
         self.confirm_reads()
         if progress.match < self.log.last:
             self.send_entries(peer)
@@ -403,7 +412,8 @@ class Node:
         """Send the read indexes whose round a majority has answered."""
         answered = reached([self.progress[voter].round for voter in self.voters])
         while self.unconfirmed and self.unconfirmed[0][0] <= answered:
-            self.send(*self.unconfirmed.popleft()[1:])
+            _, peer, reply = self.unconfirmed.popleft()
+            self.send(peer, reply)
 
     def on_read_index_reply(self, _: str, body: Body) -> None:
         """Let a read wait for its index."""
@@ -437,7 +447,8 @@ class Node:
     def change_members(self, client: str, request: Body) -> None:
         """Propose other voters. They differ by one node, so an old and a new majority overlap."""
         node, is_added = request["node"], request["type"] == "add_member"
-        voters = [x for x in self.names if (is_added if x == node else x in self.voters)]
+        wanted = {*self.voters, node} if is_added else set(self.voters) - {node}
+        voters = [name for name in self.names if name in wanted]
         if not self.has_own_commit():  # an earlier leader's change may still commit
             self.answer(client, request, error(11, "this leader has not committed an entry yet"))
         elif self.voters != self.voters_at(self.commit):
@@ -473,7 +484,8 @@ class Node:
     def load_snapshot(self) -> None:
         """Set the key-value store to the snapshot, and find the voters."""
         self.snapshot.setdefault("voters", self.names)  # an older version did not store them
-        self.applied, self.values = self.snapshot["index"], dict(self.snapshot["values"])
+        self.applied = self.snapshot["index"]
+        self.values = dict(self.snapshot["values"])
         self.sessions = dict(self.snapshot["sessions"])
         self.voters = self.voters_at(self.log.last)
 
@@ -563,7 +575,8 @@ class Node:
         if self.role == "leader":
             self.check_quorum()
         while self.outbox and self.outbox[0][0] <= self.disk.synced:
-            self.send(*self.outbox.popleft()[1:])
+            _, dest, body = self.outbox.popleft()
+            self.send(dest, body)
         self.apply()
         self.serve_reads()
         if self.role == "leader" and self.is_removed():
@@ -586,7 +599,8 @@ class Node:
         """Apply a read, write or cas to the key-value store, and return the answer."""
         if request["type"] in CHANGES:  # it has counted since its append
             return {"type": f"{request['type']}_ok"}
-        kind, key = request["type"], json.dumps(request["key"])
+        kind = request["type"]
+        key = json.dumps(request["key"])
         if kind != "write" and key not in self.values:
             return error(20, "no such key")
         if kind == "read":
@@ -641,10 +655,13 @@ def main() -> None:
     init, node, is_loaded = {}, Node("", []), False  # until the first message, which is init
     while line:
         message = json.loads(line)
-        body, node.now = message["body"], message.get("now", time.monotonic_ns() // 1_000_000)
+        body = message["body"]
+        node.now = message.get("now", time.monotonic_ns() // 1_000_000)
         if body["type"] == "init":  # the simulator sends it again instead of a restart
             random.seed(body.get("seed"))
-            init, node, is_loaded = message, Node(body["node_id"], body["node_ids"]), False
+            init = message
+            node = Node(body["node_id"], body["node_ids"])
+            is_loaded = False
             emit(node.name, "wal", {"type": "read", "msg_id": 1})
         elif not is_loaded:
             is_loaded = load(node, init, body)

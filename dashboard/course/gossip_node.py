@@ -23,7 +23,8 @@ class Node:
     """One member. Times are in ms."""
 
     def __init__(self, init: Body, now: float, flags: argparse.Namespace) -> None:
-        self.name, self.every = init["node_id"], flags.every
+        self.name = init["node_id"]
+        self.every = flags.every
         self.others = [name for name in init["node_ids"] if name != self.name]
         self.peers = min(flags.peers, len(self.others))
         self.random = random.Random(init.get("seed"))
@@ -80,7 +81,8 @@ def main() -> None:
     node: Node | None = None
     while line:
         message = json.loads(line)
-        body, now = message["body"], message.get("now", time.monotonic() * 1000)
+        body = message["body"]
+        now = message.get("now", time.monotonic() * 1000)
         if body["type"] == "init":  # the simulator sends it again instead of a restart
             node = Node(body, now, flags)
         elif node is None:

@@ -28,7 +28,8 @@ class Node:
     """One replica, which also coordinates the requests that it gets."""
 
     def __init__(self, init: Body, flags: argparse.Namespace) -> None:
-        self.name, self.names = init["node_id"], init["node_ids"]
+        self.name = init["node_id"]
+        self.names = init["node_ids"]
         majority = len(self.names) // 2 + 1
         self.r = majority if flags.r is None else flags.r
         self.w = majority if flags.w is None else flags.w
@@ -36,14 +37,16 @@ class Node:
         if not (1 <= self.r <= len(self.names) and 1 <= self.w <= len(self.names)):
             sys.exit(f"give -r and -w from 1 to {len(self.names)}, the number of nodes")
         self.copies: dict[str, Body] = {}
-        self.life, self.count = init.get("seed", uuid.uuid4().hex), 0
+        self.incarnation = init.get("seed", uuid.uuid4().hex)
+        self.count = 0
         self.rounds: dict[str, tuple[Work, int, dict[str, Body]]] = {}
 
     def coordinate(self, client: str, request: Body) -> Work:
         """Serve a read, write or cas."""
-        kind, key = request["type"], json.dumps(request["key"])
+        kind = request["type"]
+        key = json.dumps(request["key"])
         replies = yield {"type": "get", "key": key}, self.r
-        copy = max((reply["copy"] for reply in replies), key=lambda one: one["version"])
+        copy = max((reply["copy"] for reply in replies), key=lambda copy: copy["version"])
         answer: Body = {"type": f"{kind}_ok"}
         if kind != "write" and copy == ABSENT:
             answer = {"type": "error", "code": 20, "text": "no such key"}
@@ -72,7 +75,8 @@ class Node:
             error = {"type": "error", "code": 10, "text": "this node serves only lin-kv"}
             self.send(src, error | {"in_reply_to": body["msg_id"]})
         elif body["round"] in self.rounds:
-            self.rounds[body["round"]][2][src] = body
+            _, _, replies = self.rounds[body["round"]]
+            replies[src] = body
             self.check_quorum(body["round"])
 
     def begin_round(self, work: Work, body: Body, quorum: int) -> None:
@@ -96,7 +100,7 @@ class Node:
     def unique(self) -> str:
         """Return a name that no other node and no other start of this one uses."""
         self.count += 1
-        return f"{self.name}-{self.life}-{self.count}"
+        return f"{self.name}-{self.incarnation}-{self.count}"
 
     def send(self, dest: str, body: Body) -> None:
         """Write a message."""
@@ -113,7 +117,8 @@ def main() -> None:
     node: Node | None = None
     for line in sys.stdin:
         message = json.loads(line)
-        src, body = message["src"], message["body"]
+        src = message["src"]
+        body = message["body"]
         if body["type"] == "init":  # the simulator sends it again instead of a restart
             node = Node(body, flags)
             node.send(src, {"type": "init_ok", "in_reply_to": body["msg_id"]})

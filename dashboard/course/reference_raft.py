@@ -229,7 +229,8 @@ class Node:
 
     def execute(self, request: Body) -> Body:
         """Apply a read, write or cas to the key-value store, and return the answer."""
-        kind, key = request["type"], json.dumps(request["key"])
+        kind = request["type"]
+        key = json.dumps(request["key"])
         if kind != "write" and key not in self.values:
             return error(20, "no such key")
         if kind == "read":
@@ -311,10 +312,12 @@ def main() -> None:
     init, node, is_loaded = {}, Node("", []), False  # until the first message, which is init
     while line:
         message = json.loads(line)
-        body, clock.virtual_ms = message["body"], message.get("now")
+        body = message["body"]
+        clock.virtual_ms = message.get("now")
         if body["type"] == "init":  # the simulator sends it again instead of a restart
             random.seed(body.get("seed"))
-            init, node = message, Node(body["node_id"], body["node_ids"])
+            init = message
+            node = Node(body["node_id"], body["node_ids"])
             is_loaded = load(node, init, None)
         elif not is_loaded:
             is_loaded = load(node, init, body)
