@@ -134,8 +134,8 @@ def _figures(result: JudgedResult) -> dict[str, str]:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"
         # A cas that finds another value is served, but writes nothing.
         if reporter_of(result.evidence).counts_requests:
-            for one in result.judgement.findings:
-                if (share := one.availability) is not None:
+            for finding in result.judgement.findings:
+                if (share := finding.availability) is not None:
                     figures["requests served"] = f"{int(share * 1000) / 10:.1f}%"  # as its finding
             figures["longest gap between writes"] = gap
         else:
@@ -152,25 +152,28 @@ def _figures(result: JudgedResult) -> dict[str, str]:
 
 
 def _checks(result: JudgedResult) -> Iterator[CheckRow]:
-    passed = [one for one in shown_findings(result) if one.verdict is Verdict.PASS]
-    passed.sort(key=lambda one: one.topic not in _OF_USER)
-    for one in (*shown_problems(result), *passed):
-        lines = explanation(one) or [line for line in one.lines if line not in one.reason][-4:]
-        if one.anomalies and one.verdict is Verdict.FAIL:  # its explanation follows
+    passed = [finding for finding in shown_findings(result) if finding.verdict is Verdict.PASS]
+    passed.sort(key=lambda finding: finding.topic not in _OF_USER)
+    for finding in (*shown_problems(result), *passed):
+        lines = (
+            explanation(finding)
+            or [line for line in finding.lines if line not in finding.reason][-4:]
+        )
+        if finding.anomalies and finding.verdict is Verdict.FAIL:  # its explanation follows
             lines = []
-        reason = one.reason
-        if own := lines_of_test(one):
+        reason = finding.reason
+        if own := lines_of_test(finding):
             first, *rest = reason.split("\n")
             reason, lines = printable("\n".join([first, *own, *rest]), keep="\n\t"), []
-        yield CheckRow.of(one.changed(reason=reason, lines=lines))
+        yield CheckRow.of(finding.changed(reason=reason, lines=lines))
 
 
 def _failure(result: JudgedResult, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
-    failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
-    if all(one.topic in _OF_USER for one in failed):
+    failed = [finding for finding in result.problems if finding.verdict is Verdict.FAIL]
+    if all(finding.topic in _OF_USER for finding in failed):
         return None, []
-    times = [(one.at_s, one.reason) for one in failed if one.at_s is not None]
+    times = [(finding.at_s, finding.reason) for finding in failed if finding.at_s is not None]
     if failing is not None and failing.at_s is not None:
         times.append((failing.at_s, failing.reason))
     at_s, reason = min(times, default=(None, ""))
@@ -182,7 +185,7 @@ def _failure(result: JudgedResult, failing: Window | None) -> tuple[float | None
 
 def _overview(setting: Setting, failure: tuple[float, float]) -> Iterator[tuple[str, str]]:
     """Yield the CSS class and the place of each fault and of the failure, for a screen that hides most of the timeline."""
-    faults = [(x.style, x.begin, x.end) for x in setting.faults if x.has_struck]
+    faults = [(fault.style, fault.begin, fault.end) for fault in setting.faults if fault.has_struck]
     for style, *span in [*faults[-BANDS_MAX:], ("failure", *failure)]:
         begin, end = (min(1, max(0, at_s / setting.axis.length)) for at_s in span)
         yield style, f"left:{begin:.1%};width:{end - begin:.1%}"
@@ -203,7 +206,7 @@ def _left_out(result: JudgedResult, drawn: int, elections: int) -> Iterator[str]
 
 def _legends(timeline: Drawing, result: JudgedResult) -> dict[str, Mapping[str, str]]:
     """Return the legends of the timeline, with the colours that it uses: texts by CSS class."""
-    used = {str(one.attributes["class"]).partition(" ")[0] for one in timeline.elements}
+    used = {str(element.attributes["class"]).partition(" ")[0] for element in timeline.elements}
     nodes = _LEGEND if result.evidence.leaders else _LEGEND | {"follower": "runs"}
     legends = {"Faults": {group: group for group in get_args(Group)}, "Nodes": nodes}
     legends["Requests"] = LEGEND | {"hit": "hit by a fault", "explored": "the explored block"}
@@ -224,7 +227,12 @@ def _charts(
         yield "Latency of writes", {"first": "median", "second": "slowest"}, charts.latency()
         outcomes = {"first": "ok", "second": "failed or in conflict", "third": "outcome unknown"}
         yield "Operations", outcomes, charts.rate()
-    known = {name for x in result.evidence.samples for name, value in x.figures.items() if value}
+    known = {
+        name
+        for sample in result.evidence.samples
+        for name, value in sample.figures.items()
+        if value
+    }
     for title, unit, lines in _FIGURES:
         styled = zip(("first", "second", "third"), lines, strict=False)
         if names := {style: name for style, name in styled if name in known}:
@@ -255,8 +263,12 @@ def _transcript(result: JudgedResult) -> list[tuple[float, str, str]]:
         )
         if fault.ended_unix_ms is not None and fault.ended_unix_ms > fault.began_unix_ms:
             rows.append((at(fault.ended_unix_ms), group, f"end of {text}"))
-    first_s = {one: sample.at_s for sample in evidence.samples[::-1] for one in sample.leaders}
-    rows += [(at_s, "follower", f"{evidence.names(n)} leads") for (_, n), at_s in first_s.items()]
+    first_s = {
+        leader: sample.at_s for sample in evidence.samples[::-1] for leader in sample.leaders
+    }
+    rows += [
+        (at_s, "follower", f"{evidence.names(node)} leads") for (_, node), at_s in first_s.items()
+    ]
     if client.connected_s is not None:
         rows.append((client.connected_s, "odd", "the command has connected"))
     rows.append((client.ended_s, "odd", "the command has ended"))

@@ -72,13 +72,17 @@ def summary(result: JudgedResult) -> list[str]:
     when, cause = "in the checks after the last step", result.cause
     if number := first.step:
         what, steps = what.removeprefix(f"step {number}: "), result.evidence.scenario.step
-        title = next((x.title for x in reversed(steps[:number]) if x.title), "")
+        title = next((step.title for step in reversed(steps[:number]) if step.title), "")
         when = f"in step {number}" + (f' ("{title}")' if title else "")
     elif first.at_s is not None:
         when = f"at {first.at_s:.1f} s"
     lines = [f"what: {what.removeprefix(f'{when}: ')}", f"when: {when}"]
     if cause and first.topic not in OF_PROGRAM:
-        lines += [f"why:  {cause.why}", f"rule: {cause.rule}", *(f"  {x}" for x in cause.proof)]
+        lines += [
+            f"why:  {cause.why}",
+            f"rule: {cause.rule}",
+            *(f"  {line}" for line in cause.proof),
+        ]
     elif more and first.topic is Topic.CRASH:
         lines.append(f"why:  its output ends with: {more[-1].strip()}")
     return lines
@@ -118,6 +122,8 @@ def details(result: JudgedResult) -> list[str]:
     # The advice of a step or a rule is more exact than that of the scenario.
     leading = [first] if first else result.problems
     general = scenario_hint(result)
-    if general and not all(x.advice and x.topic.has_general_advice for x in leading):
+    if general and not all(
+        problem.advice and problem.topic.has_general_advice for problem in leading
+    ):
         lines += f"hint: {general}".splitlines()
     return lines
