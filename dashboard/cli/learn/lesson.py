@@ -104,9 +104,7 @@ def lesson_command(
 
     Exits with 1 if an experiment does not give what its lesson expects. Your predictions do not count.
     """
-    from dashboard.cli.learn import lesson_list
-    from dashboard.course.catalogue import source_of, tracks
-    from dashboard.course.terminal import Learner, LeftError
+    from dashboard.course.catalogue import source_of
 
     if name and name.endswith(".py"):
         options = {**flags, "data": data, "copy": copy, "start": start}
@@ -136,6 +134,17 @@ def lesson_command(
             return _present(name, data, start, light=flags["light"], large=flags["large"])
         click.echo(source_of(name), nl=False)
         return Exit.HELD
+    return _list_or_take(name, data, start, flags)
+
+
+def _list_or_take(
+    name: str | None, data: Path | None, start: int | None, flags: dict[str, bool]
+) -> int:
+    """Play lessons in the terminal. Only list them with `--list`, or if there is no name and nobody to choose one."""
+    from dashboard.cli.learn import lesson_list
+    from dashboard.course.catalogue import tracks
+    from dashboard.course.terminal import Learner, LeftError
+
     is_interactive = (
         sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
     )
@@ -151,7 +160,8 @@ def lesson_command(
         contextlib.suppress(LeftError),
         contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
     ):
-        for lesson in chosen_lessons if offers_choice and is_interactive else lessons:
+        to_take = chosen_lessons if offers_choice and is_interactive else lessons
+        for lesson in to_take:
             _take_lesson(
                 lesson, learner, data, answers_by_lesson.setdefault(lesson.name, []), start
             )
