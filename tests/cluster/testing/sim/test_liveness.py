@@ -55,6 +55,11 @@ def test_a_leader_with_a_cut_link_can_be_removed(link):
     assert_served(calm_plan(link, change="remove"))
 
 
+@pytest.mark.long(3)
+def test_a_change_has_twice_the_time_of_a_request_while_its_slow_new_voter_catches_up():
+    assert_served(draw_plan(7_154_354, "lite"))
+
+
 def test_every_profile_has_the_phase():
     assert all(draw_plan(1, profile).lasting for profile in PROFILES)
 

@@ -218,10 +218,10 @@ class LivenessPhase:
         sync_ns = max(map(self._sync_ns, world.present()))
         limit_ns = SERVES_TIMEOUTS * (timeout_ns + sync_ns) + CLIENT_NS
         limit_ns += LOG_NS if world.log else 0
-        return all(
-            self._demand(awaited, limit_ns)
-            for awaited in (self._awaited_requests, self._awaited_change)
-        )
+        change_ends_at = world.heap.now + 2 * limit_ns  # the promise gives a change twice as long
+        if not self._demand(self._awaited_requests, limit_ns):
+            return False
+        return self._demand(self._awaited_change, change_ends_at - world.heap.now)
 
     def _sync_ns(self, node: SimNode) -> int:
         """Return how long a node needs to store one entry of each group."""
