@@ -219,7 +219,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("before", "the value before the last change of a knob"),
         Term("cut the power", "all nodes lose what they have not synced, and start again"),
         Term("natural", "the log's default: it syncs what came during the last fsync"),
-        Term("gathers", "commit delay: the leader waits for writers that it has just answered", r"gathers [\d,]+ writers"),
+        Term("gathers", "commit delay: the leader waits for writers to write again", r"gathers [\d,]+ writers"),
         Term("factor", "now divided by before, if the difference is not just noise"),
         *(Term(f"{name} time", f"part of a write's time: {words}", rf"\b{name} +[\d.]+") for name, words in WRITE_PARTS.items()),
         Term("░ █ ═ ▓", "the shares of the parts of a write's time", "[░▓═]"),

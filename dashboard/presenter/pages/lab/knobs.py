@@ -21,12 +21,18 @@ _TITLED_FROM: Final = 16
 """A lower panel leaves out the titles of its sections. So does one that can then show all knobs."""
 
 
+def _is_only_in_palette(name: str, knobs: Knobs) -> bool:
+    """A page of 36 rows has no room for these two knobs, so each gets its row only once it is turned."""
+    if name == "client_batching":
+        return not knobs.client_batching
+    return name == "commit_delay_ms" and knobs.commit_delay_ms == Knobs().commit_delay_ms
+
+
 def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
     """Return the controls by the titles of their sections. Those of records and of the pace show only when they apply."""
     knobs = frame.knobs if frame and frame.knobs else Knobs()
     live = [knob for knob in KNOBS.values() if not (knob.needs_restart or knob.lacks_effect(knobs))]
-    # A page of 36 rows has no room for one more knob, so only the palette switches this one on.
-    live = [knob for knob in live if knob.name != "client_batching" or knobs.client_batching]
+    live = [knob for knob in live if not _is_only_in_palette(knob.name, knobs)]
 
     def names(part: str) -> list[str]:
         """Return the names of the knobs in one part of the knob table."""
