@@ -1,23 +1,24 @@
-"""Which release this is, and what to say about a running cluster of another one."""
+"""Which release this is, and the refusal of a running cluster of another one."""
 
 import re
-from functools import cache
 from typing import Final
+
+from cluster.common.exits import UnfitEnvironmentError
 
 VERSION: Final = "0.21.0"
 """As in pyproject.toml. Reading it from the installation's metadata would slow every command down."""
 
 
-@cache
-def note_release(cluster: str, supervisor_pid: int, version: str) -> None:  # noqa: ARG001 - once for each supervisor
-    """Warn if a cluster runs another release. Nothing is refused, so that `down` can stop it."""
-    if version != VERSION:
-        import logging
+class OtherVersionError(UnfitEnvironmentError):
+    """A running cluster was started by another version of raftdeck, whose requests and replies may differ."""
 
-        logging.getLogger(__name__).warning(
-            "note: cluster %r runs raftdeck %s, and this is raftdeck %s; if something is refused or"
-            " missing, restart the cluster with raftdeck down and raftdeck up",
-            *(cluster, version, VERSION),
+
+def check_version(cluster: str, version: str) -> None:
+    """Raise `OtherVersionError` unless the supervisor of a cluster runs this version."""
+    if version != VERSION:
+        raise OtherVersionError(
+            f"cluster {cluster!r} runs raftdeck {version}, and this is raftdeck {VERSION}; stop it"
+            f" with: raftdeck down -c {cluster}; then start it again with raftdeck up. Its data stays"
         )
 
 
@@ -32,5 +33,5 @@ def versions() -> dict[str, str | None]:
     }
     for requirement in ["raftdeck", *(metadata.requires("raftdeck") or ())]:
         name = re.split(r"[^\w.-]", requirement)[0]
-        found[name] = next((each.version for each in metadata.distributions(name=name)), None)
+        found[name] = next((dist.version for dist in metadata.distributions(name=name)), None)
     return found

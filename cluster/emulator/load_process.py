@@ -9,15 +9,13 @@ import time
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from cluster.common.exits import CommandError
 from cluster.emulator.kind.names import load_code
 from cluster.emulator.load.guard import LoadGuard
 from cluster.emulator.load.live import LiveLoad, LogTarget, Target
 from cluster.emulator.local import ACT_TIMEOUT_S, LocalCluster
-from cluster.emulator.status.knobs import Knobs
 from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.protocol import ReportLoad
 from wal.common.system.clock import monotonic
 
 REPORT_S: Final = 0.1
@@ -50,14 +48,18 @@ def main(run_dir: Path) -> None:
         sampled: list[tuple[int, int]] = []
         while True:
             figures, audits = load.take()
-            report = {"figures": figures, "audits": audits, "stop": stop, "layout": load.layout}
-            report["read_mode"] = load.read_mode
-            report["times"] = load.timing.find(sampled)
-            answer = control.request("load", msgspec.to_builtins(report), ACT_TIMEOUT_S)
-            sampled = answer["sampled"]
-            knobs = msgspec.convert(answer["knobs"], Knobs)
-            if not (stop := guard.reason_to_stop(knobs, monotonic())):
-                load.steer(knobs, answer["epoch"])
+            report = ReportLoad(
+                figures=figures,
+                audits=tuple(audits),
+                stop=stop,
+                layout=load.layout,
+                read_mode=load.read_mode,
+                times=load.timing.find(sampled),
+            )
+            orders = control.request(report, ACT_TIMEOUT_S)
+            sampled = orders.sampled
+            if not (stop := guard.reason_to_stop(orders.knobs, monotonic())):
+                load.steer(orders.knobs, orders.epoch)
                 time.sleep(REPORT_S)
 
 

@@ -56,7 +56,6 @@ from cluster.common.files.paths import (
 from cluster.common.files.sizes import LOAD_S_MAX, load_allowance_s, reading_allowance_s
 from cluster.common.late import LateModule
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.common.release import VERSION
 from cluster.emulator import status
 from cluster.emulator.explored_block import BlockSettings, ExploredBlock, Explorer
 from cluster.emulator.faults.result import ActionResult
@@ -71,11 +70,11 @@ from cluster.emulator.faults.typed_verbs import (
 from cluster.emulator.knobs.pace import is_slowed
 from cluster.emulator.knobs.typed import KnobValues
 from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor import protocol
 from cluster.emulator.supervisor.control import (
     REQUEST_TIMEOUT_S,
     Control,
     FrameStream,
-    Question,
     read_messages,
 )
 from node.exits import PROGRAM_ENDS, NodeExit
@@ -102,19 +101,14 @@ ACT_TIMEOUT_S: Final = 210.0
 _CALLED: Final = "its program called down()"
 DOWN_TIMEOUT_S: Final = 90.0
 EXPLORE_S: Final = 1800.0
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 """Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
-LOOK_S_PER_ROW: Final = 0.0003
+POLL_S_PER_ROW: Final = 0.0003
 """With many groups the pause is longer. The status of a busy group on one node costs a third of this."""
 STEP_VARIABLE: Final = "RAFTDECK_STEP"
 """A lesson sets it for the commands of its script. They record it as their cause (`LocalCluster.as_step`)."""
 _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
-
-
-type GatewayTask = Literal["drain", "fence", "update", "reset"]
-"""drain: wait for the work that no client waits for. fence: end the sessions of Kafka's silent brokers now. update: learn
-of the newest leader. reset: let the brokers forget their groups, transactions and absences."""
 
 
 def find_run_dir(where: str | None) -> Path:
@@ -170,6 +164,14 @@ def end_cluster_of(data_dir: Path, reason: str = _CALLED) -> Holder | None:
     return holder
 
 
+def end_cluster_in(run_dir: Path, reason: str) -> Holder:
+    """End the cluster of a run directory without a request, so that it may run any version. Return its supervisor."""
+    holder = FileLock.read_holder(run_dir)
+    if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder), reason):
+        raise NoClusterError(f"cluster {run_dir.name!r} is already down")
+    return holder
+
+
 def _end_supervisor(pid: int, run_dir: str, name: str, reason: str) -> bool:
     """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
     from node.system.processes import Process
@@ -216,13 +218,13 @@ class LocalCluster:
         self.client = ClientVerbs("client", self.act, self.client)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
-            hello = self._control.greet()
+            greeting = self._control.greet()
             cluster_time.follow(run_dir)
-            self.supervisor_pid: int = hello["pid"]
-            self._supervisor_run_dir: str = hello["run_dir"]
-            self._document = self._control.request("spec")
+            self.supervisor_pid: int = greeting.pid
+            self._supervisor_run_dir = greeting.run_dir
+            self._document = self._control.request(protocol.GetSpec())
             self._spec: specs.ClusterSpec | None = None
-            if hello.get("version") != VERSION or not outline_of(self).has_default_kind:
+            if not outline_of(self).has_default_kind:
                 self._spec = self.spec  # fail now if this installation cannot read it
             self._open = opening.pop_all()
 
@@ -298,14 +300,14 @@ class LocalCluster:
         with contextlib.suppress(ChildProcessError):  # it is reaped, or another process started it
             os.waitpid(self.supervisor_pid, os.WNOHANG)
 
-    # --- looking ----------------------------------------------------------------------
+    # --- observing --------------------------------------------------------------------
 
     @property
     def spec(self) -> specs.ClusterSpec:
         """The specification of the cluster."""
         if self._spec is None:
-            data_dir = Path(self._document["data_dir"])
-            self._spec = specs.ClusterSpec.from_json(self._document["json"], data_dir)
+            data_dir = Path(self._document.data_dir)
+            self._spec = specs.ClusterSpec.from_json(self._document.json, data_dir)
         return self._spec
 
     def frame(self) -> status.frames.ClusterFrame:
@@ -313,14 +315,12 @@ class LocalCluster:
 
         A node that does not answer within 250 ms has its earlier status in the frame.
         """
-        return status.frames.ClusterFrame.decode(self._control.request("frame", {"fresh": True}))
+        return self._control.request(protocol.GetFrame(fresh=True))
 
     def last_frame(self, timeout_s: float = REQUEST_TIMEOUT_S) -> status.frames.ClusterFrame:
         """Return the latest status that the supervisor has, at most a second old."""
         check_seconds("timeout_s", timeout_s)
-        return status.frames.ClusterFrame.decode(
-            self._control.request("frame", timeout_s=timeout_s)
-        )
+        return self._control.request(protocol.GetFrame(), timeout_s)
 
     def stream(self) -> FrameStream:
         """Subscribe to ten frames a second. The caller closes the stream."""
@@ -328,8 +328,7 @@ class LocalCluster:
 
     def events(self, since: int = 0) -> tuple[status.events.Event, ...]:
         """Return the events after a number, oldest first."""
-        found = self._control.request("events", {"since": since})
-        return tuple(status.events.Event(**event) for event in found)
+        return self._control.request(protocol.GetEvents(since))
 
     def messages(self, *, watch_s: float = 0) -> list[status.messages.MessageRecord]:
         """Return the recorded messages up to this moment, oldest first.
@@ -343,8 +342,7 @@ class LocalCluster:
 
     def faults(self, since: int = 0) -> tuple[status.faults.FaultTruth, ...]:
         """Return the faults with the evidence of their effect, but not those that ended before `since` (Unix ms)."""
-        found = self._control.request("faults", {"since": since})
-        return msgspec.convert(found, tuple[status.faults.FaultTruth, ...])
+        return self._control.request(protocol.GetFaults(since))
 
     def guest_client(self) -> GuestClient:
         """Return a new client of a user's program. The caller closes it."""
@@ -356,7 +354,7 @@ class LocalCluster:
 
     def guest_report(self) -> status.guests.GuestReport:
         """Return the mistakes, changes of role and counts of messages of a user's program."""
-        return msgspec.convert(self._control.request("guests"), status.guests.GuestReport)
+        return self._control.request(protocol.GetGuestReport())
 
     def wait_for(
         self,
@@ -374,15 +372,16 @@ class LocalCluster:
             "condition", condition, "__call__", 'a function or a string such as "healthy=all"'
         )
         check_seconds("timeout_s", timeout_s)
-        deadline = (began := monotonic()) + timeout_s
+        began = monotonic()
+        deadline = began + timeout_s
         while not (is_met := condition(frame := self.frame())):
             if monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
-            waited_s = monotonic() - began  # a short wait looks more often
+            waited_s = monotonic() - began  # a short wait polls more often
             rows = len(frame.nodes) * frame.groups
-            time.sleep(max(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)), rows * LOOK_S_PER_ROW))
+            time.sleep(max(min(POLL_S, max(POLL_S / 5, waited_s / 10)), rows * POLL_S_PER_ROW))
         check_finished("condition", is_met)
         return frame
 
@@ -408,15 +407,21 @@ class LocalCluster:
         def ready(frame: status.frames.ClusterFrame) -> bool:
             ended = [part for part in frame.nodes if not part.process.state.alive]
             voters = {part.node for part in frame.nodes} - learners_of(self.run_dir)
-            if ended and not (most and 2 * sum(x.node in voters for x in ended) < len(voters)):
+            if ended and not (
+                most and 2 * sum(part.node in voters for part in ended) < len(voters)
+            ):
                 raise self._not_ready(ended, voters)
             if not self.spec.kind.runs_raft or (self.spec.hold and frame.held()):
                 return all(part.fresh for part in frame.nodes if part not in ended)
             groups = range(frame.groups)
             alive = len(frame.nodes) - len(ended)
             is_led = all(len(frame.following(group)) == alive for group in groups)
-            ports = (Published.read(self.run_dir, api) for api in self.spec.apis)
-            return is_led and not frame.late_brokers() and not any(x.late for x in ports)
+            gateways = (Published.read(self.run_dir, api) for api in self.spec.apis)
+            return (
+                is_led
+                and not frame.late_brokers()
+                and not any(gateway.late for gateway in gateways)
+            )
 
         timeout_s += specs.KEEPERS_S if self.spec.on else 0
         timeout_s += self.spec.broker_session_ms / 1000
@@ -441,8 +446,8 @@ class LocalCluster:
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
-    def _starting_sidecars(self) -> list[str]:
-        return list(self._control.request("hello").get("starting", ()))
+    def _starting_sidecars(self) -> tuple[str, ...]:
+        return self._control.greet().starting
 
     def _await_sidecar(self, name: str, timeout_s: float) -> None:
         def has_started(_: status.frames.ClusterFrame) -> bool:
@@ -479,25 +484,13 @@ class LocalCluster:
         `seed` decides random choices. `options` are the keywords of the verb's method. Returns when the verb
         has taken effect. Raises `CommandError`.
         """
-        args: dict[str, Any] = {"action": verb, "selector": selector, "caller": os.getpid()}
-        if options:
-            args["options"] = dict(options)
-        if self._step:
-            args["step"] = self._step
         if seed is None and self.seeds is not None:
             seed = self.seeds.randrange(1 << 32)
-        if seed is not None:
-            args["seed"] = seed
-        turns = len(self.frame().nodes) if options.get("rolling") else 1
-        done = self._control.request("act", args, turns * (ACT_TIMEOUT_S + LOAD_S_MAX))
-        return ActionResult(
-            verb,
-            selector,
-            tuple(done["nodes"]),
-            dict(done["states"]),
-            tuple(done["notes"]),
-            done.get("fault", 0),
+        request = protocol.Act(
+            verb, selector, options, seed=seed, step=self._step, caller=os.getpid()
         )
+        turns = len(self.frame().nodes) if options.get("rolling") else 1
+        return self._control.request(request, turns * (ACT_TIMEOUT_S + LOAD_S_MAX))
 
     def explore(
         self,
@@ -522,7 +515,7 @@ class LocalCluster:
 
     def end_fault(self, number: int) -> str:
         """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
-        return str(self._control.request("end_fault", {"number": number}, ACT_TIMEOUT_S)["proof"])
+        return self._control.request(protocol.EndFault(number), ACT_TIMEOUT_S)
 
     def add_nodes(
         self, count: int = 1, *, logs: str = "protect", learner: bool = False, region: str = ""
@@ -532,10 +525,10 @@ class LocalCluster:
         A `learner` serves reads, and gets no vote until `node.promote`. `region` is one of the cluster's regions.
         A change that would stop a distributed log is refused, unless `logs` is "stop".
         """
-        args = {"count": count, "logs": logs, "step": self._step}
-        args |= {"learner": learner, "region": region}
-        done = self._control.request("add", args, ACT_TIMEOUT_S)
-        return tuple(done["added"])
+        request = protocol.AddNodes(
+            count, logs=logs, learner=learner, region=region, step=self._step
+        )
+        return self._control.request(request, ACT_TIMEOUT_S)
 
     def tune(
         self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
@@ -551,9 +544,10 @@ class LocalCluster:
 
             # The supervisor has another working directory.
             changes["hardware"] = locate(changes["hardware"])
-        args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
-        done = self._control.request("tune", {**args, "caller": os.getpid()}, ACT_TIMEOUT_S)
-        knobs = msgspec.convert(done, status.knobs.Knobs)
+        request = protocol.Tune(
+            changes, unsafe=unsafe, restart=restart, step=self._step, caller=os.getpid()
+        )
+        knobs = self._control.request(request, ACT_TIMEOUT_S)
         if "engine" in changes:
             self._spec = dataclasses.replace(self.spec, engine=knobs.engine)
         if (texts := texts_of(knobs)) != texts_of(self.spec):
@@ -576,13 +570,13 @@ class LocalCluster:
         the sweep after each run. The settings return afterwards, also after Ctrl-C or an error.
         Raises `CommandError`, also if the sweep ends early.
         """
-        from cluster.emulator.knobs import sweeps
+        from cluster.emulator.supervisor.sweep_client import run_sweep
 
         check_has("watch", watch, "__call__", "a function")
         start = partial(
             self.start_sweep, knob, values, rounds=rounds, unsafe=unsafe, restart=restart
         )
-        return sweeps.run(partial(self._control.request, "sweep"), start, watch)
+        return run_sweep(self._control, start, watch)
 
     def start_sweep(
         self,
@@ -598,9 +592,10 @@ class LocalCluster:
 
         plan = sweeps.read_plan(knob, values, rounds, self.spec.kind)
         self._build_engines(plan.values)
-        return sweeps.start(
-            partial(self._control.request, "sweep"), plan, unsafe=unsafe, restart=restart
+        request = protocol.StartSweep(
+            plan.knob.name, plan.values, plan.rounds, unsafe=unsafe, restart=restart
         )
+        return self._control.request(request)
 
     def _build_engines(self, values: Collection[object]) -> None:
         """The supervisor builds nothing, so its caller does."""
@@ -611,14 +606,15 @@ class LocalCluster:
 
     def stop_sweep(self) -> Sweep | None:
         """Stop a running sweep, and wait until the settings are back. Return the newest sweep, if there is one."""
-        from cluster.emulator.knobs import sweeps
+        from cluster.emulator.supervisor.sweep_client import stop_sweep
 
-        return sweeps.stop(partial(self._control.request, "sweep"))
+        return stop_sweep(self._control)
 
     @contextlib.contextmanager
     def as_step(self, step: str) -> Iterator[None]:
         """Record a scenario's step as the cause of all verbs and marks in a `with` block."""
-        before, self._step = self._step, step
+        before = self._step
+        self._step = step
         try:
             yield
         finally:
@@ -626,8 +622,7 @@ class LocalCluster:
 
     def mark(self, text: str, effect: str = "") -> status.events.Event:
         """Add a note to the events. `effect` is a measured value."""
-        args = {"text": text, "effect": effect, "step": self._step}
-        return status.events.Event(**self._control.request("mark", args))
+        return self._control.request(protocol.Mark(text, effect, self._step))
 
     # --- clients ----------------------------------------------------------------------
 
@@ -743,7 +738,7 @@ class LocalCluster:
 
     def _raise_failure_of(self, child: str) -> None:
         """Raise the reason if a child of the supervisor could not start."""
-        if failure := self._control.request("hello")["failures"].get(child):
+        if failure := self._control.greet().failures.get(child):
             raise UnfitEnvironmentError(f"{failure}; see: raftdeck doctor")
 
     if TYPE_CHECKING:
@@ -771,27 +766,26 @@ def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
     cluster._explorer = explorer
 
 
-def run_gateway_task(cluster: LocalCluster, task: GatewayTask) -> None:
+def run_gateway_task(cluster: LocalCluster, task: protocol.GatewayTask) -> None:
     """Let the gateways do something for a test that is repeated. Raises `CommandError`."""
-    cluster._control.request("gateways", {"task": task}, ACT_TIMEOUT_S)
+    cluster._control.request(protocol.RunGatewayTask(task), ACT_TIMEOUT_S)
 
 
 def ask_nodes(
-    cluster: LocalCluster, question: Question, arguments: Mapping[int, Mapping[str, object]]
+    cluster: LocalCluster,
+    question: protocol.Question,
+    arguments: Mapping[int, Mapping[str, object]],
 ) -> dict[int, Any]:
     """Ask nodes about their entries, each with its own arguments. Those that do not answer are left out.
 
     Raises `CommandError`.
     """
-    answers: dict[int, Any] = cluster._control.request(
-        "ask", {"question": question, "of": arguments}
-    )
-    return answers
+    return cluster._control.request(protocol.AskNodes(question, arguments))
 
 
 def outline_of(cluster: LocalCluster) -> Outline:
     """Return the settings that short commands need. This is much cheaper than the first use of `cluster.emulator.spec`."""
-    return msgspec.json.decode(cluster._document["json"], type=Outline)
+    return msgspec.json.decode(cluster._document.json, type=Outline)
 
 
 def node_error(part: status.nodes.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:

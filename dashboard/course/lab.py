@@ -264,7 +264,7 @@ class Lab(Closing):
         except CommandError:
             return None
         running = {part.node for part in nodes if part.process.state is ProcessState.RUNNING}
-        return (hello["pid"], hello["changes"]), running
+        return (hello.pid, hello.changes), running
 
     @override
     def close(self) -> None:

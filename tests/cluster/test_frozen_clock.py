@@ -19,7 +19,7 @@ IN_THE_USERS_PROCESS = (
     " cluster/testing/chaos/judge/*.py cluster/testing/chaos/report/*.py cluster/testing/fixture.py cluster/testing/crash/*.py"
     " cluster/testing/kinds/server/clients/*.py cluster/testing/chaos/workloads/own/*.py cluster/emulator/knobs/*.py"
     " cluster/testing/check/**/*.py cluster/client/*.py cluster/client/dlog/**/*.py cluster/emulator/local.py"
-    " cluster/emulator/supervisor/control.py cluster/emulator/supervisor/launch.py cluster/common/*.py node/system/*.py wal/**/*.py"
+    " cluster/emulator/supervisor/control.py cluster/emulator/supervisor/sweep_client.py cluster/emulator/supervisor/launch.py cluster/common/*.py node/system/*.py wal/**/*.py"
 )
 
 

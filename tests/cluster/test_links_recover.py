@@ -69,7 +69,7 @@ def test_the_supervisor_drops_and_counts_replies_to_a_client_that_does_not_read(
         def count_unsent():
             for number in range(1, 201):
                 deaf.send(encode_request(number, "hello", {}))
-            return control.request("hello")["control"]["unsent"]
+            return control.greet().control.unsent
 
         until(count_unsent)
 

@@ -24,7 +24,7 @@ from cluster.bench.replication.traffic import KEY_BYTES, Load, Traffic, operatio
 from cluster.bench.report import Ratio, judge, limit, quotient, rounded
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.limits import capacity
-from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.control import AdminConnection
 from node.hardware.notation import read_hardware
 from node.limits import KIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
@@ -140,7 +140,7 @@ def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
 
 def _drop_log(cluster: LocalCluster) -> float:
     """Let the leader replace its log by a snapshot. Return by how many puts its history of events makes it larger."""
-    with contextlib.closing(Control(cluster.run_dir, LEADER)) as control:
+    with contextlib.closing(AdminConnection(cluster.run_dir, LEADER)) as control:
         control.request("snapshot", {"group": 0, "again": True}, _CATCH_UP_S_MAX)
     cluster.wait_for(
         lambda x: bool((state := x.node(LEADER).group(0)) and state.start > _MISSED_PUTS // 2),

@@ -20,7 +20,7 @@ BURST_WRITES: Final = 1_000
 
 def _lead(faults: Faults, fault: Running) -> Operation:
     frame = yield from faults.operations.fresh_frame()
-    fault.notes += yield from faults.operations.on_each("lead", fault.nodes)
+    fault.notes += yield from faults.operations.on_each(faults.operations.lead, fault.nodes)
     fault.struck(sum(frame.leader(group) not in fault.nodes for group in range(frame.groups)))
     fault.stands = True
 

@@ -1,14 +1,11 @@
-"""Checks the request for a sweep, and follows one to its end. `cluster.emulator.supervisor.sweeper` runs it."""
+"""Checks the request for a sweep. `cluster.emulator.supervisor.sweeper` runs it."""
 
 import re
 import reprlib
-import time
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
 
-import msgspec
-
-from cluster.common.exits import CommandError, OperationFailedError, UsageError
+from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
 from cluster.emulator.kind.names import DEFAULT_KIND
 from cluster.emulator.kind.protocol import NodeKind
@@ -18,10 +15,6 @@ from cluster.emulator.status.sweeps import ROUNDS, Sweep
 VALUES_MAX: Final = 8
 ROUNDS_MAX: Final = 9
 """Every frame carries all turns. 72 of them take 12 kB, and about five minutes to measure."""
-LOOK_S: Final = 0.25
-
-Request = Callable[[Mapping[str, Any]], Any]
-"""Sends the arguments of the control verb `sweep`, and returns the answer."""
 
 
 class SweepPlan(NamedTuple):
@@ -81,51 +74,6 @@ def usual_text(knob: Knob) -> str:
     values = [knob.show(value).replace(" ", "") for value in knob.swept or knob.steps]
     between = "|" if any("," in value for value in values) else ","
     return f"{knob.flag.removeprefix('--')}={between.join(values)}"
-
-
-def _ask(request: Request, **args: object) -> Sweep | None:
-    """Send one request, and return the newest sweep. Raises `CommandError`."""
-    found: Sweep | None = msgspec.convert(request(args)["sweep"], Sweep | None)
-    return found
-
-
-def start(request: Request, plan: SweepPlan, **consent: bool) -> Sweep:
-    """Begin a sweep. `consent` has `unsafe` and `restart`. Raises `CommandError`."""
-    what = {"knob": plan.knob.name, "values": plan.values, "rounds": plan.rounds}
-    sweep = _ask(request, do="start", **what, **consent)
-    assert sweep is not None
-    return sweep
-
-
-def stop(request: Request) -> Sweep | None:
-    """Stop the running sweep, and wait until the settings are back. Raises `CommandError`."""
-    sweep = _ask(request, do="stop")
-    return sweep and _follow(request, sweep, lambda _: None)
-
-
-def run(request: Request, begin: Callable[[], Sweep], watch: Callable[[Sweep], object]) -> Sweep:
-    """Start a sweep and wait for its end. An exception here, such as Ctrl-C, stops it."""
-    try:
-        sweep = _follow(request, begin(), watch)
-    except CommandError:
-        raise  # the supervisor has refused, or is gone; a sweep that runs may be somebody else's
-    except BaseException:
-        stop(request)
-        raise
-    if sweep.problem:
-        raise OperationFailedError(f"the sweep is not complete: {sweep.problem}")
-    return sweep
-
-
-def _follow(request: Request, sweep: Sweep, watch: Callable[[Sweep], object]) -> Sweep:
-    while sweep.state != "ended":
-        time.sleep(LOOK_S)
-        newer = _ask(request, do="look", number=sweep.number)
-        if newer is None:
-            raise OperationFailedError("the supervisor no longer knows the sweep")
-        if newer != sweep:
-            watch(sweep := newer)
-    return sweep
 
 
 def host_warning(sweep: Sweep) -> str:

@@ -11,7 +11,7 @@ import os
 import struct
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Literal, override
+from typing import Any, override
 
 import msgpack
 import msgspec
@@ -22,8 +22,9 @@ from cluster.common.closing import Closing, close_if_forgotten
 from cluster.common.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.common.files.paths import FileLock, control_path, frames_path
 from cluster.common.names import NUMBERED
-from cluster.common.release import note_release
+from cluster.common.release import OtherVersionError
 from cluster.emulator import status
+from cluster.emulator.supervisor.protocol import GetMessages, Greeting, Hello, ReportStart, Request
 from node.raft.types import FOREVER
 from node.system.channels import channel_path
 from node.system.descriptors import shortage
@@ -32,11 +33,11 @@ from node.transport.sockets import Dialer, receive_parts, send_parts, wait_for_e
 from wal.common.system.clock import monotonic
 
 REQUEST_TIMEOUT_S = 10.0
-LOOK_INTERVAL_S = 0.25
+POLL_INTERVAL_S = 0.25
 """How often a waiting request checks that the supervisor is alive."""
 LAST_WORDS_MS = 100
-Question = Literal["put", "effects"]
-"""The verbs of a node that the control verb `ask` passes on."""
+VERSION_TIMEOUT_S = 2.0
+"""A supervisor answers in a millisecond, and on a busy machine later."""
 LEASE_S = 3.0
 """For this time after a feed's request, the nodes note appends, heartbeats and syncs."""
 FRAME_STAMP = struct.Struct("<QQ")
@@ -59,9 +60,57 @@ def supervisor_of(run_dir: Path) -> int:
 
 
 class Control(Closing):
-    """Requests to one supervisor. `CommandError`: it refused the request, or it is gone.
+    """Sends typed requests to the supervisor of a cluster."""
 
-    With `node`, the requests go to the admin lane of that node, which has the same layout.
+    def __init__(self, run_dir: Path) -> None:
+        self._run_dir = run_dir
+        self._connection = AdminConnection(run_dir)
+        self._greeted: int | None = None
+        """The pid of the last supervisor that was found to run this version."""
+
+    @override
+    def close(self) -> None:
+        """Close the connection. The supervisor continues."""
+        self._connection.close()
+
+    def request[R](self, request: Request[R], timeout_s: float = REQUEST_TIMEOUT_S) -> R:
+        """Send a request and return its reply. `CommandError`: the supervisor refused it, or is gone.
+
+        A new supervisor is greeted first, so that one of another version never gets a request that it could misread.
+        """
+        is_greeted = self._greeted is not None and supervisor_of(self._run_dir) in (
+            0,
+            self._greeted,
+        )
+        if not is_greeted and not isinstance(request, Hello):
+            self.greet(timeout_s)
+        return self._exchange(request, timeout_s)
+
+    def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Greeting:
+        """Return the supervisor's greeting. Raises `OtherVersionError`, or another `CommandError`."""
+        greeting = self._exchange(Hello(), timeout_s)
+        self._greeted = greeting.pid
+        return greeting
+
+    def refuse_fork(self) -> None:
+        """Raise `CommandError` in a forked child."""
+        self._connection.refuse_fork()
+
+    def _exchange[R](self, request: Request[R], timeout_s: float) -> R:
+        payload = self._connection.request(request.verb, request.arguments(), timeout_s)
+        try:
+            return request.decode_reply(payload)
+        except msgspec.ValidationError as error:
+            raise UnfitEnvironmentError(
+                f"cluster {self._run_dir.name!r}: its reply to {request.verb!r} is malformed"
+                f" ({error}); restart it with raftdeck down and raftdeck up"
+            ) from None
+
+
+class AdminConnection(Closing):
+    """Sends requests in the layout of `node.transport.admin`: to the admin channel of a node, or else to the supervisor.
+
+    `CommandError`: the receiver refused the request, or the supervisor is gone.
     """
 
     def __init__(self, run_dir: Path, node: int = 0) -> None:
@@ -73,7 +122,8 @@ class Control(Closing):
         self._socket = self._connect()
         self._sockets = [self._socket]
         close_if_forgotten(self, self._context, self._sockets)
-        self._number = self._supervisor = 0
+        self._number = 0
+        self._supervisor = 0
         self._pid = os.getpid()
 
     @override
@@ -106,12 +156,6 @@ class Control(Closing):
         if not reply.ok:
             raise CommandError.decode(reply.payload)
         return reply.payload
-
-    def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
-        """Return the supervisor's `hello`, and warn if it runs another release."""
-        hello = self.request("hello", None, timeout_s)
-        note_release(hello["name"], hello["pid"], hello.get("version", "before 0.7.0"))
-        return hello
 
     def _limits(self, deadline: float) -> dict[str, int]:
         """Return the arguments that say who may begin a request, and until when."""
@@ -168,7 +212,7 @@ class Control(Closing):
         while True:
             remaining = deadline - monotonic()
             if wait_for_event(
-                self._socket, int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag
+                self._socket, int(max(0, min(remaining, POLL_INTERVAL_S)) * 1000), flag
             ):
                 return
             if self._is_gone():
@@ -192,7 +236,20 @@ class Control(Closing):
 def report_start(run_dir: Path) -> None:
     """Tell the supervisor that this process, one of its sidecars, has started. Raises `CommandError`."""
     with Control(run_dir) as control:
-        control.request("started", {"pid": os.getpid()})
+        control.request(ReportStart(os.getpid()))
+
+
+def refuse_other_version(run_dir: Path) -> None:
+    """Raise `OtherVersionError` if a supervisor of another version answers. One that is frozen or gone passes."""
+    if not FileLock.is_held(run_dir):
+        return
+    with Control(run_dir) as control:
+        try:
+            control.greet(VERSION_TIMEOUT_S)
+        except OtherVersionError:
+            raise
+        except CommandError:
+            return
 
 
 def read_messages(
@@ -201,11 +258,11 @@ def read_messages(
     """Return the records that changed after a version, in the order of time, and the newest version."""
     pages: list[list[status.messages.MessageRecord]] = []
     while True:
-        args = {"since": since, "watch_ms": round(watch_s * 1000), "fresh": fresh and not pages}
-        answer = control.request("messages", args)
-        pages.append(msgspec.convert(answer["records"], list[status.messages.MessageRecord]))
-        since = answer["version"]
-        if not answer["more"]:
+        request = GetMessages(since, watch_ms=round(watch_s * 1000), fresh=fresh and not pages)
+        page = control.request(request)
+        pages.append(page.records)
+        since = page.version
+        if not page.more:
             return status.messages.merged(*pages), since
 
 
@@ -218,12 +275,13 @@ class MessageFeed(Closing):
 
     def take(self, *, watch: bool = True) -> list[status.messages.MessageRecord]:
         """Return the records that are new or have changed. With `watch`, renew the lease of `LEASE_S`."""
-        records, self._version = read_messages(self._control, self._version, LEASE_S * watch)
+        watch_s = LEASE_S if watch else 0
+        records, self._version = read_messages(self._control, self._version, watch_s)
         return records
 
     def renew(self) -> None:
         """Renew the lease, and fetch no record."""
-        self._control.request("messages", {"since": 1 << 62, "watch_ms": round(LEASE_S * 1000)})
+        self._control.request(GetMessages(since=1 << 62, watch_ms=round(LEASE_S * 1000)))
 
     @override
     def close(self) -> None:
@@ -258,7 +316,7 @@ class FrameStream:
             while packed is None or is_old:
                 if (left_s := deadline - monotonic()) <= 0:
                     return None
-                wait_for_event(self._socket, int(min(left_s, LOOK_INTERVAL_S) * 1000) + 1)
+                wait_for_event(self._socket, int(min(left_s, POLL_INTERVAL_S) * 1000) + 1)
                 packed, is_old = self._take_last()
             return status.frames.ClusterFrame.decode(msgpack.unpackb(packed))
         except status.frames.FrameError, ValueError, struct.error, msgpack.UnpackException:

@@ -6,10 +6,10 @@ passes a fault to `inject.faults`, and any other verb to the process control in 
 
 import os
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from cluster.common.exits import CommandError, OperationFailedError, UsageError
 from cluster.common.features import require
@@ -17,9 +17,11 @@ from cluster.common.names import NUMBERED
 from cluster.emulator.faults.fault import with_peers
 from cluster.emulator.faults.guests import check_fits, states_for
 from cluster.emulator.faults.options import SELECTING, Options
+from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.declared import DECLARED, declared_named, is_declared_for
 from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.faults import HOLD
 from cluster.emulator.status.selectors import (
     NoPartitionLeaderError,
     Selection,
@@ -27,31 +29,37 @@ from cluster.emulator.status.selectors import (
     select,
 )
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.children.processes import NO_PLAN, Plan
-from cluster.emulator.supervisor.inject.faults import Faults
+from cluster.emulator.supervisor.inject.faults import Faults, Injection
+from cluster.emulator.supervisor.inject.procedures import procedure_of
 from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.operations import Operation, Operations, together, until
+from cluster.emulator.supervisor.protocol import Act
 from node.system.features import FEATURES
 
 BUSY_TIMEOUT_S: Final = 60.0
+_MEMBERSHIP_VERBS: Final = ("remove", "replace", "promote")
 
-RollingRestart = Callable[[tuple[int, ...], ActionRequest], Operation]
+RollingRestart = Callable[[tuple[int, ...], Act], Operation]
 """Returns lines for the user. Each restart is a request of its own, so other verbs work on the nodes meanwhile."""
 
 
 class Dispatcher:
-    """Carries out the control verb `act`. Main thread."""
+    """Carries out the request `Act`. Main thread."""
 
     def __init__(self, operations: Operations, members: Members, faults: Faults) -> None:
-        self.operations, self._members, self._faults = operations, members, faults
+        self.operations = operations
+        self._faults = faults
         self._checks = {**members.checks, DECLARED: self._check_declared}
         """For some verbs, a check of all selected nodes together, before anything is done."""
         self._busy: set[int] = set()
         self._leaving: set[int] = set()
         """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
+        if operations.spec.hold:  # its first step writes the rules, before any node starts
+            hold = ACTIONS_BY_NAME[HOLD]
+            faults.begin(Injection(hold, tuple(operations.processes)), procedure_of)
 
-    def _select(self, request: ActionRequest, verb: Action) -> Operation:
+    def _select(self, request: Act, verb: Action) -> Operation:
         """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
         operations = self.operations
         deadline = time.monotonic() + operations.supervision.select_s
@@ -75,90 +83,111 @@ class Dispatcher:
                     raise
             yield
 
-    def _may_draw(self, request: ActionRequest, node: int) -> bool:
+    def _may_draw(self, request: Act, node: int) -> bool:
         """Tell whether chance may choose a node for a declared fault. A hidden fault needs `PART:random`."""
+        name = str(request.options["name"])
         if "random" in map(str.strip, request.selector.lower().split(",")):
-            return is_declared_for(self.operations.spec.declared, request.options["name"], node)
-        return self._has_fault(request.options, node)
+            return is_declared_for(self.operations.spec.declared, name, node)
+        return self._has_fault(name, node)
 
-    def _has_fault(self, options: Options, node: int) -> bool:
+    def _has_fault(self, name: str, node: int) -> bool:
         """Tell whether the recipe of a node has a fault, even one that `Server.declared` hides."""
         server = self.operations.program.server if self.operations.program else None
-        return server is not None and options["name"] in server.of_node(node).recipe.faults
+        return server is not None and name in server.of_node(node).recipe.faults
 
     def _check_declared(self, nodes: tuple[int, ...], options: Options) -> None:
-        if lacking := [x for x in nodes if not self._has_fault(options, x)]:
-            spec, name = self.operations.spec, str(options["name"])
-            having = (x for y in declared_named(spec.declared, name) for x in y.nodes)
+        name = str(options["name"])
+        if lacking := [node for node in nodes if not self._has_fault(name, node)]:
+            spec = self.operations.spec
+            having = (node for fault in declared_named(spec.declared, name) for node in fault.nodes)
             names = spec.names.join
             raise UsageError(
                 f"the fault {name} is declared for {names(having)}, but not for {names(lacking)}"
             )
 
-    def act(self, request: ActionRequest, roll: RollingRestart | None = None) -> Operation:
+    def act(
+        self, request: Act, roll: RollingRestart | None = None
+    ) -> Generator[None, None, ActionResult]:
         """Run a verb on all selected nodes at the same time. With the option `rolling`, `roll` restarts them."""
         operations = self.operations
-        action, (verb, options) = request.action, _checked(operations.spec, request)
+        verb, options = _checked(operations.spec, request)
         if options.get("rolling"):
             assert roll is not None
             _, selection = yield from self._select(request, verb)
             notes = yield from roll(selection.nodes, request)
-            return self._outcome(action, selection, selection.nodes, notes) | {"fault": 0}
-        if action in self._checks:
+            result = self._result(request, selection, selection.nodes)
+            return replace(result, notes=(*result.notes, *notes))
+        if verb.name in self._checks:
             yield from operations.replayed()
         frame, selection = yield from self._select(request, verb)
-        request = replace(request, options=with_peers(options, frame, request.seed))
-        needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
-        busy = self._busy if needs_process else set()
-        if action in self._members.verbs:
-            busy = self._leaving
+        options_with_peers = with_peers(options, frame, request.seed)
+        busy = self._busy_set(verb)
         yield from until(
             lambda: busy.isdisjoint(selection.nodes),
             BUSY_TIMEOUT_S,
             "another operation is in progress",
         )
-        states_of_intact = states_for(verb, operations.spec.kind)
-        chosen = [
-            n
-            for n in selection.nodes
-            if n in operations.processes
-            and operations.processes[n].state
-            in (verb.applies_to if n in operations.damaged else states_of_intact)
-        ]
-        if action == "lead" and len(chosen) > 1:
-            raise UsageError(f"lead: {request.selector!r} names several nodes")
-        if not chosen:
-            raise OperationFailedError(f"{action}: {self._states(selection.nodes)}; nothing to do")
-        if busy is self._busy and (damaged := operations.damaged.intersection(chosen)):
-            name = operations.spec.names(min(damaged))
-            text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
-            raise OperationFailedError(text)
-        if action in self._checks:
-            self._checks[action](tuple(chosen), options)
+        chosen = self._choose(verb, request, selection)
+        if busy is self._busy:
+            self._refuse_damaged(verb, chosen)
+        if verb.name in self._checks:
+            self._checks[verb.name](chosen, options)
+        injection = Injection(verb, chosen, options_with_peers, request.seed, request.step)
         busy.update(chosen)
         try:
             with (
                 operations.events.credited(chosen, request.step),
                 self._planned(verb, chosen, request),
             ):
-                told, fault = yield from self._run(verb, tuple(chosen), request)
+                notes, fault = yield from self._run(injection)
         except CommandError as error:
             if len(chosen) == 1 or verb.group == "net" or isinstance(error, UsageError):
                 raise
-            text = f"{action}: {self._states(chosen)}; {error}"
+            text = f"{verb.name}: {self._states(chosen)}; {error}"
             raise CommandError(error.exit_code, text) from None
         finally:
             busy.difference_update(chosen)
-        outcome = self._outcome(action, selection, chosen)
+        result = self._result(request, selection, chosen)
         if operations.spec.apis:
-            operations.ports.see(operations.observer.newest_frame(os.getpid()))
-            told = [*told, *(yield from operations.ports.settle())]
-        told = [*told, operations.spec.kind.caveats.get(action, "")]
-        outcome["notes"] += [text for text in told if text]
-        return outcome | {"fault": fault}
+            operations.gateways.see(operations.observer.newest_frame(os.getpid()))
+            notes = [*notes, *(yield from operations.gateways.settle())]
+        notes = [*notes, operations.spec.kind.caveats.get(verb.name, "")]
+        return replace(result, notes=(*result.notes, *filter(None, notes)), fault=fault)
+
+    def _busy_set(self, verb: Action) -> set[int]:
+        """Return the set that holds the nodes of this verb while it runs. Verbs with the same set wait for each other."""
+        if verb.name in _MEMBERSHIP_VERBS:
+            return self._leaving
+        needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
+        return self._busy if needs_process else set()
+
+    def _choose(self, verb: Action, request: Act, selection: Selection) -> tuple[int, ...]:
+        """Return the selected nodes whose state allows the verb. Raises `CommandError` if there are none."""
+        operations = self.operations
+        states_of_intact = states_for(verb, operations.spec.kind)
+        chosen = tuple(
+            node
+            for node in selection.nodes
+            if node in operations.processes
+            and operations.processes[node].state
+            in (verb.applies_to if node in operations.damaged else states_of_intact)
+        )
+        if verb.name == "lead" and len(chosen) > 1:
+            raise UsageError(f"lead: {request.selector!r} names several nodes")
+        if not chosen:
+            raise OperationFailedError(
+                f"{verb.name}: {self._states(selection.nodes)}; nothing to do"
+            )
+        return chosen
+
+    def _refuse_damaged(self, verb: Action, nodes: tuple[int, ...]) -> None:
+        if damaged := self.operations.damaged.intersection(nodes):
+            name = self.operations.spec.names(min(damaged))
+            text = f"{verb.name}: {name} has damaged files; first: raftdeck file heal {name}"
+            raise OperationFailedError(text)
 
     def _planned(
-        self, verb: Action, nodes: list[int], request: ActionRequest
+        self, verb: Action, nodes: tuple[int, ...], request: Act
     ) -> AbstractContextManager[None]:
         """While the block runs, a stop or restart of the nodes is planned work. A fault ends their plans."""
         plan = _plan_of(request)
@@ -168,36 +197,57 @@ class Dispatcher:
                     process.plan = NO_PLAN
         return self.operations.planned({} if plan is NO_PLAN else dict.fromkeys(nodes, plan))
 
-    def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
+    def _run(self, injection: Injection) -> Operation:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
         operations = self.operations
+        verb = injection.verb
+        nodes = injection.nodes
         if verb.group == "disk" and not verb.counts and "disk-show" in operations.spec.kind.verbs:
-            up = [x for x in nodes if operations.processes[x].state is ProcessState.RUNNING]
-            told = yield from together([operations.on_disk(x, {"kind": verb.word}) for x in up])
+            running = [
+                node for node in nodes if operations.processes[node].state is ProcessState.RUNNING
+            ]
+            notes = yield from together(
+                [operations.on_disk(node, {"kind": verb.word}) for node in running]
+            )
             if verb.word == "heal":
-                yield from self._faults.carry_out(verb, nodes, request)
-            return told, 0
-        if verb.counts or verb.ends_faults:
-            return (yield from self._faults.carry_out(verb, nodes, request))
-        return (yield from operations.on_each(verb.name, nodes)), 0
+                yield from self._faults.heal(verb, nodes)
+            return notes, 0
+        if verb.ends_faults:
+            return (yield from self._faults.heal(verb, nodes)), 0
+        match verb.name:
+            case "start":
+                return (yield from operations.on_each(operations.start, nodes)), 0
+            case "resume":
+                return (yield from operations.on_each(operations.resume, nodes)), 0
+            case _:
+                return (yield from self._faults.inject(injection, procedure_of))
 
-    def _outcome(
-        self, action: str, selection: Selection, chosen: Sequence[int], notes: Iterable[str] = ()
-    ) -> dict[str, Any]:
-        names, left = self.operations.spec.names, (x for x in selection.nodes if x not in chosen)
-        notes = [*selection.notes, *(f"{names(x)} skipped: {self._state(x)}" for x in left), *notes]
-        states = {NUMBERED(node): self._state(node) for node in chosen}
-        return {"action": action, "nodes": list(chosen), "states": states, "notes": notes}
+    def _result(self, request: Act, selection: Selection, chosen: Sequence[int]) -> ActionResult:
+        """Return the states of the chosen nodes at this moment, with notes on the selection."""
+        names = self.operations.spec.names
+        skipped = [node for node in selection.nodes if node not in chosen]
+        return ActionResult(
+            request.action,
+            request.selector,
+            tuple(chosen),
+            states={NUMBERED(node): self._state(node) for node in chosen},
+            notes=(
+                *selection.notes,
+                *(f"{names(node)} skipped: {self._state(node)}" for node in skipped),
+            ),
+        )
 
     def _states(self, nodes: Iterable[int]) -> str:
-        return ", ".join(f"{self.operations.spec.names(x)} is {self._state(x)}" for x in nodes)
+        return ", ".join(
+            f"{self.operations.spec.names(node)} is {self._state(node)}" for node in nodes
+        )
 
     def _state(self, node: int) -> str:
         process = self.operations.processes.get(node)
         return "removed" if process is None else process.state.value
 
 
-def _plan_of(request: ActionRequest) -> Plan:
+def _plan_of(request: Act) -> Plan:
     """Return the planned work that a request is; `NO_PLAN` for all other verbs."""
     if request.action == "stop":
         return Plan("stopped by a script" if request.step else "stopped by a user", "starts again")
@@ -207,7 +257,7 @@ def _plan_of(request: ActionRequest) -> Plan:
     return NO_PLAN
 
 
-def _checked(spec: ClusterSpec, request: ActionRequest) -> tuple[Action, Options]:
+def _checked(spec: ClusterSpec, request: Act) -> tuple[Action, Options]:
     """Return the verb and its options, if this cluster has them. Raises `CommandError`."""
     action = request.action
     verb = ACTIONS_BY_NAME.get(action)

@@ -31,7 +31,7 @@ from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.operations import Operation, Operations, sleep
 
 LEDGER: Final = "ledger"
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 RETRY_S: Final = 1.0
 SNAPSHOT_TIMEOUT_S: Final = 120.0
 STORE_TIMEOUT_S: Final = 60.0
@@ -96,7 +96,7 @@ class EngineChange:
         answer = yield from asked(node, "snapshot", {"group": group, "again": True})
         index, failed = answer["applied"], answer["failed"]
         while answer["snapshot"] < index:
-            yield from sleep(LOOK_S)
+            yield from sleep(POLL_S)
             answer = yield from asked(node, "snapshot", {"group": group, "index": index})
             if answer["failed"] > failed:
                 raise OperationFailedError(f"{name} {answer['problem'] or 'has no new snapshot'}")
@@ -163,4 +163,4 @@ class EngineChange:
                 raise UnavailableError("a node has stopped, or the leader has changed")
             if all(row and row.applied >= index for row in rows):
                 return
-            yield from sleep(LOOK_S)
+            yield from sleep(POLL_S)

@@ -12,7 +12,7 @@ from node.system import cluster_time
 Look = Callable[[int | None], Operation]
 """Returns a frame, or raises `CommandError` if the sweep must stop. It gets the node that the sweep has frozen."""
 
-LOOK_S: Final = 0.02
+POLL_S: Final = 0.02
 WAIT_S: Final = 5.0
 TIMEOUTS: Final = 4
 """A new leader may take `WAIT_S`, and this many of the longest election timeouts."""
@@ -49,7 +49,7 @@ def leaderless_ms(operations: Operations, look: Look) -> Operation:
                 yield from operations.resume(leader)
             if led_ms is not None and led_ms > frozen_ms:  # else it had lost its role already
                 return round(led_ms - frozen_ms, 1)
-        yield from sleep(LOOK_S)
+        yield from sleep(POLL_S)
     return None
 
 
@@ -68,7 +68,7 @@ def _until_led(look: Look, old: int, term: int, deadline: float) -> Operation:
             ):
                 led_ms = (part.snapshot.uptime_ns - row.led_at_ns) / 1e6
                 return frame.unix_ms - (part.snapshot_age_ms or 0) - led_ms
-        yield from sleep(LOOK_S)
+        yield from sleep(POLL_S)
     return None
 
 

@@ -2,25 +2,23 @@
 
 import time
 
-from cluster.common.exits import OperationFailedError, UsageError
+from cluster.common.exits import OperationFailedError
 from cluster.emulator.supervisor.operations import Operation, Operations
+from cluster.emulator.supervisor.protocol import GatewayTask
 
 
-def run_gateway_task(operations: Operations, task: str) -> Operation:
-    """Run one of `cluster.emulator.local.GatewayTask`."""
+def run_gateway_task(operations: Operations, task: GatewayTask) -> Operation:
+    """Run a task, and wait until all gateways have completed it."""
     match task:
         case "drain":
-            operations.ports.drain()
+            operations.gateways.drain()
         case "fence":
             operations.observer.controller.expire_sessions(time.monotonic())
         case "update":
-            operations.ports.see((yield from operations.fresh_frame()))
+            operations.gateways.see((yield from operations.fresh_frame()))
         case "reset":
             operations.observer.controller.forget_absences()
-            operations.ports.see((yield from operations.fresh_frame()))
-            operations.ports.restart("kafka")
-        case _:
-            raise UsageError(f"unknown task of the gateways {task!r}")
-    if late := (yield from operations.ports.settle()):
+            operations.gateways.see((yield from operations.fresh_frame()))
+            operations.gateways.restart("kafka")
+    if late := (yield from operations.gateways.settle()):
         raise OperationFailedError(late[0])
-    return {}

@@ -28,7 +28,7 @@ its old directory still says.
 
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -64,7 +64,7 @@ from node.identity import write_atomically
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
 
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 WAIT_S: Final = 100.0
 """How long a command waits for a change. The change goes on after that."""
 LINGER_S: Final = 1.0
@@ -86,7 +86,7 @@ class Members:
         self._operations = operations
         self._create = create
         self._remove = remove
-        self._look_at = 0.0
+        self._poll_at = 0.0
         self._settled = not spec.kind.runs_raft  # the members of a program never change
         self._departures = Departures()
         self._begun: set[int] = set()
@@ -96,12 +96,6 @@ class Members:
         """The step that has asked a node to leave; empty for a person."""
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, or (0) the change could not end, as last reported."""
-        self.verbs: Mapping[str, Callable[[int], Operation]] = {
-            "remove": self.leave,
-            "replace": self.replace,
-            "promote": self.promote,
-        }
-        """The verbs that change the members, each for one node."""
         self.checks: Mapping[str, Callable[[tuple[int, ...], Options], None]] = {
             "remove": lambda nodes, options: self.check(0, nodes, options),
             "replace": lambda nodes, options: self.check(
@@ -112,12 +106,16 @@ class Members:
 
     # --- commands ---------------------------------------------------------------------
 
-    def add(self, count: int, *, logs: str = "protect", step: str = "") -> Operation:
+    def add(
+        self, count: int, *, logs: str = "protect", step: str = ""
+    ) -> Generator[None, None, tuple[int, ...]]:
         """Add new voters, and wait until they vote."""
         return self.join(Joining(count), logs=logs, step=step)
 
-    def join(self, joining: Joining, *, logs: str = "protect", step: str = "") -> Operation:
-        """Add new nodes, and wait until they vote, or as learners until they have the data."""
+    def join(
+        self, joining: Joining, *, logs: str = "protect", step: str = ""
+    ) -> Generator[None, None, tuple[int, ...]]:
+        """Add new nodes, and wait until they vote, or as learners until they have the data. Return them."""
         if (count := joining.nodes) < 1:
             raise UsageError(f"count must be at least 1, not {count}")
         options = {"logs": OPTIONS["logs"].read(logs)}
@@ -128,7 +126,7 @@ class Members:
         new = self._change(joining, (), step)
         yield from self.until_settled(f"{_names(new)} started")
         yield from self._until_caught_up(new)
-        return {"added": list(new), "removed": []}
+        return new
 
     def leave(self, node: int) -> Operation:
         """Remove a node, and wait until it has ended."""
@@ -179,7 +177,7 @@ class Members:
                         f"n{node} is a learner now, but has not caught up; see raftdeck status"
                     )
                 observer.poll()
-                yield from sleep(LOOK_S)
+                yield from sleep(POLL_S)
 
     def _voters_of(self, nodes: tuple[int, ...]) -> tuple[int, ...]:
         return tuple(node for node in nodes if node not in self.spec.learners)
@@ -293,9 +291,9 @@ class Members:
         observer = self._operations.observer
         if self._settled and not any(x.dlog for x in observer.snapshots()):
             return
-        if time.monotonic() < self._look_at:
+        if time.monotonic() < self._poll_at:
             return
-        self._look_at = time.monotonic() + LOOK_S
+        self._poll_at = time.monotonic() + POLL_S
         rows = {node: observer.groups_of(node) for node in self.spec.node_ids}
         self._begin_groups(rows)
         learners = self.spec.wanted_learners

@@ -9,7 +9,7 @@ operations, and `dispatch` chooses among both.
 import contextlib
 import os
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -68,7 +68,7 @@ class Operations:
     processes: Mapping[int, NodeProcess]
     observer: Observer
     events: EventLog
-    ports: Gateways
+    gateways: Gateways
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
     program: NodeProgram | None = field(default=None, kw_only=True)
@@ -82,9 +82,11 @@ class Operations:
 
     def __post_init__(self) -> None:
         supervision = load_code(self.spec.kind.code.supervision)
-        self.supervision = supervision(self.spec, self.ports.run_dir, self.processes, self.events)
+        self.supervision = supervision(
+            self.spec, self.gateways.run_dir, self.processes, self.events
+        )
 
-    # --- looking ----------------------------------------------------------------------
+    # --- observing --------------------------------------------------------------------
 
     def fresh_frame(self) -> Operation:
         """Ask every running node, and return a frame when all have answered, or after 250 ms."""
@@ -126,32 +128,33 @@ class Operations:
             for node in plans:
                 self._plans.pop(node, None)
 
-    def on_each(self, verb: str, nodes: Iterable[int]) -> Operation:
-        """Run the method `verb` on several nodes at the same time, without those that have left."""
+    def on_each(self, run: Callable[[int], Operation], nodes: Iterable[int]) -> Operation:
+        """Run an operation on several nodes at the same time, without those that have left."""
+        return (yield from together([run(node) for node in nodes if node in self.processes]))
+
+    def stop_each(self, nodes: Iterable[int]) -> Operation:
+        """Stop several nodes cleanly. The kind of node may name some that must stop after the others."""
         chosen = [node for node in nodes if node in self.processes]
-        if verb in ("stop", "restart") and self.spec.broker_session_ms:
-            yield from together([self._prepare_stop(node) for node in chosen])
-        look = partial(self.observer.newest_frame, os.getpid())
-        while verb == "stop" and chosen[1:] and (last := self.supervision.stops_last(chosen, look)):
-            yield from together([self.stop(x) for x in chosen if x not in last])
+        if self.spec.broker_session_ms:
+            yield from self.on_each(self._prepare_stop, chosen)
+        newest_frame = partial(self.observer.newest_frame, os.getpid())
+        while len(chosen) > 1 and (last := self.supervision.stops_last(chosen, newest_frame)):
+            yield from together([self.stop(node) for node in chosen if node not in last])
             chosen = last
-        run = {
-            "kill": self.kill,
-            "stop": self.stop,
-            "start": self.start,
-            "restart": self.restart,
-            "pause": self.pause,
-            "resume": self.resume,
-            "lead": self.lead,
-        }[verb]
-        return (yield from together([run(x) for x in chosen if x in self.processes]))
+        return (yield from self.on_each(self.stop, chosen))
+
+    def restart_each(self, nodes: Collection[int]) -> Operation:
+        """Restart several nodes at the same time."""
+        if self.spec.broker_session_ms:
+            yield from self.on_each(self._prepare_stop, nodes)
+        return (yield from self.on_each(self.restart, nodes))
 
     def _prepare_stop(self, node: int) -> Operation:
         """Let a Kafka gateway store its records of `acks=1`, before any node stops."""
         process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
         with contextlib.suppress(OSError):  # it stops all the same
             while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
-                if end_early_acks(self.ports.run_dir, node):
+                if end_early_acks(self.gateways.run_dir, node):
                     return
                 yield
 
@@ -414,8 +417,7 @@ class Operations:
     def stop_all(self) -> Operation:
         """Stop every running node: cleanly if possible, else with SIGKILL. This never fails."""
         alive = [node for node, process in self.processes.items() if process.alive]
-        yield from self.on_each("stop", alive)
-        return {"stopped": alive}
+        yield from self.stop_each(alive)
 
 
 def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:

@@ -1,14 +1,10 @@
 """The supervisor's side of the cluster's own load (`cluster.emulator.load.live`): its process, its totals and its audits."""
 
 import time
-from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import msgspec
-
-from cluster.common.exits import UsageError
 from cluster.common.text.plurals import counted
 from cluster.emulator.faults.table import POWER_CUTS
 from cluster.emulator.knobs.records import Layout, layout_of
@@ -16,22 +12,12 @@ from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
 from cluster.emulator.supervisor.children.sidecars import Sidecar, launch_of
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.operations import Operations
+from cluster.emulator.supervisor.protocol import ReportLoad
 from wal.common.installation import PREFIX
 
 MODULE: Final = f"{PREFIX}cluster.emulator.load_process"
 SILENT_S: Final = 2.0
 """Rates that are older than this are not shown."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Report:
-    figures: LoadFigures
-    audits: tuple[Audit, ...]
-    stop: str
-    layout: Layout | None = None
-    """The log that the load has made."""
-    read_mode: str = ""
-    """The mode of the reads in `figures`."""
 
 
 class OwnLoad:
@@ -41,7 +27,7 @@ class OwnLoad:
         self._operations = operations
         self._sidecar = Sidecar("the load", launch_of(MODULE, run_dir), operations.events, starter)
         self._is_used = self._shall_run = False
-        self.stop_reason = ""
+        self._stop_reason = ""
         self._layout: Layout | None = None
         self.epoch = 0
         """Rises whenever acknowledged writes could have disappeared: a process or a term has changed."""
@@ -64,7 +50,11 @@ class OwnLoad:
     def start(self) -> None:
         """Let the next `step` start the process, unless it runs."""
         self._is_used = self._shall_run = True
-        self.stop_reason = self._sidecar.failure = ""
+        self._stop_reason = self._sidecar.failure = ""
+
+    def note_stop(self, reason: str) -> None:
+        """Let frames show why the load was switched off."""
+        self._stop_reason = reason
 
     def step(self) -> str:
         """Restart a process that was killed. Return the cause, once, if it has failed by itself."""
@@ -99,16 +89,13 @@ class OwnLoad:
             reads=self._reads,
             stale=self._stale,
             is_auditing=self._acked > 0 and self._audited != self.epoch,
-            problem=self.stop_reason or recent.problem,
+            problem=self._stop_reason or recent.problem,
         )
 
-    def take(self, args: Mapping[str, Any], knobs: Knobs) -> str:
-        """Take a report of the process. Return why the load must stop, if it must."""
-        try:
-            report = msgspec.convert(args, _Report)
-        except msgspec.ValidationError as error:
-            raise UsageError(f"load: {error}") from None
-        self._recent, self._reported_s = report.figures, time.monotonic()
+    def take(self, report: ReportLoad, knobs: Knobs) -> None:
+        """Add a report of the process to the totals."""
+        self._recent = report.figures
+        self._reported_s = time.monotonic()
         self._layout = report.layout
         self._acked += report.figures.acked
         if report.read_mode == knobs.read_mode:
@@ -117,13 +104,11 @@ class OwnLoad:
         self._advance_epoch(knobs)
         actions = {fault.action for fault in self._operations.observer.faults()}
         self._was_at_risk = "disk-lie" in actions or not knobs.is_durable
-        if (
-            self._operations.spec.kind.has_own_files
-        ):  # raftdeck does not know whether they are synced
+        # raftdeck does not know whether a node's own files are synced.
+        if self._operations.spec.kind.has_own_files:
             self._may_have_lost |= not actions.isdisjoint(POWER_CUTS)
         for audit in report.audits:
             self._take_audit(audit)
-        return report.stop
 
     def _advance_epoch(self, knobs: Knobs) -> None:
         processes, before = self._operations.processes, (self._lives, dict(self._terms))

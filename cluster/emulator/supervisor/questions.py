@@ -1,30 +1,28 @@
 """Passes the questions of tools about log entries to the nodes."""
 
 import time
-from collections.abc import Mapping
-from typing import Any, Final, get_args
+from collections.abc import Generator
+from typing import Final
 
-from cluster.common.exits import CommandError, UsageError
+from cluster.common.exits import CommandError
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.control import Question
-from cluster.emulator.supervisor.operations import Operation, Operations
+from cluster.emulator.supervisor.operations import Operations
+from cluster.emulator.supervisor.protocol import AskNodes
 
 ANSWER_S: Final = 1.0
 
 
-def relay_question(operations: Operations, args: Mapping[str, Any]) -> Operation:
-    """Ask each node of `args["of"]` with its own arguments. Return the answers that come in time, by node."""
-    question, by_node = args.get("question"), args.get("of")
-    is_map = isinstance(by_node, dict) and all(isinstance(x, dict) for x in by_node.values())
-    if not (is_map and isinstance(question, str) and question in get_args(Question)):
-        raise UsageError("ask: expected a question, and the arguments for each node")
-    assert by_node is not None
+def relay_question(
+    operations: Operations, request: AskNodes
+) -> Generator[None, None, dict[int, object]]:
+    """Ask each node with its own arguments. Return the answers that come in time, by node."""
     waiting = {
-        node: operations.asked(node, question, by_node[node])
+        node: operations.asked(node, request.question, request.by_node[node])
         for node, process in operations.processes.items()
-        if node in by_node and process.state is ProcessState.RUNNING
+        if node in request.by_node and process.state is ProcessState.RUNNING
     }
-    answers, deadline = {}, time.monotonic() + ANSWER_S
+    answers: dict[int, object] = {}
+    deadline = time.monotonic() + ANSWER_S
     while time.monotonic() < deadline:
         for node, asking in list(waiting.items()):
             try:

@@ -2,9 +2,8 @@
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import Callable, Collection, Iterator
+from typing import Final
 
 from cluster.common.exits import (
     CommandError,
@@ -21,9 +20,10 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.readiness import lag_text
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import has_roles
-from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.dispatch import Dispatcher
+from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.operations import Operation, Operations, sleep
+from cluster.emulator.supervisor.protocol import Act, FollowRoll, RollProgress
 from node.status.metrics import LagSnapshot
 from wal.policy import fixed_changes
 
@@ -34,17 +34,60 @@ _CATCH_UP_S_MAX: Final = 120.0
 """The wait begins anew whenever the lag has fallen to `_GAIN` of what it was, up to this time."""
 _NEW_NS: Final = 15_000_000_000
 """Later the lag decides alone, because a node that trails steadily never ends its return."""
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 
 
-@dataclass(slots=True)
-class Roll:
-    """The progress of a command that may restart nodes one by one. The control verb `roll` returns it."""
+class RollingRestarts:
+    """Lets one rolling restart run at a time, because two at once would stop two nodes. Main thread."""
 
-    step: str = ""
-    share: float = 0.0
-    """The share of the nodes that have restarted and caught up."""
-    shall_stop: bool = False
+    def __init__(self, dispatcher: Dispatcher, members: Members) -> None:
+        self._dispatcher = dispatcher
+        self._members = members
+        self.is_running = False
+        self._progress: dict[int, RollProgress] = {}
+        """By the pid of the caller, while its request lasts. So nobody stops another's rolling restart."""
+
+    def restart(self, nodes: tuple[int, ...], request: Act) -> Operation:
+        """Carry out `node restart --rolling`. Return lines for the user."""
+        self.refuse_if_running()
+        with self.running(), self.followed(request.caller) as progress:
+            yield from self._members.until_settled("the membership is changing")
+            frame = yield from self._dispatcher.operations.fresh_frame()
+            warnings = check_roll(frame, nodes)
+            lines = yield from roll(self._dispatcher, nodes, request.step, progress=progress)
+        return lines + warnings
+
+    def follow(self, request: FollowRoll) -> RollProgress:
+        """Return the progress of a caller's rolling restart, and note if it shall stop."""
+        progress = self._progress.get(request.caller) or RollProgress()
+        progress.shall_stop |= request.stop
+        return progress
+
+    def refuse_if_running(self) -> None:
+        """Raise `CommandError` during a rolling restart."""
+        if self.is_running:
+            raise OperationFailedError("a rolling restart is in progress; try again after it")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Refuse other rolling restarts while the block runs."""
+        self.is_running = True
+        try:
+            yield
+        finally:
+            self.is_running = False
+
+    @contextlib.contextmanager
+    def followed(self, caller: int) -> Iterator[RollProgress]:
+        """Yield the progress that `follow` gives to a caller. 0: nobody will ask."""
+        progress = RollProgress()
+        if caller:
+            self._progress.setdefault(caller, progress)
+        try:
+            yield progress
+        finally:
+            if self._progress.get(caller) is progress:
+                del self._progress[caller]
 
 
 def restart_again(dispatcher: Dispatcher, nodes: Collection[int], by: str) -> Operation:
@@ -76,7 +119,7 @@ def _may_restart(operations: Operations, node: int) -> Operation:
 def restart(dispatcher: Dispatcher, node: int, by: str, turn: str = "") -> Operation:
     """Restart one node for the step `by`."""
     name = dispatcher.operations.spec.names(node)
-    yield from dispatcher.act(ActionRequest("restart", name, step=by, turn=turn))
+    yield from dispatcher.act(Act("restart", name, step=by, turn=turn))
 
 
 def roll(
@@ -84,14 +127,16 @@ def roll(
     nodes: Collection[int],
     by: str,
     before: Callable[[int], object] = lambda _: None,
-    progress: Roll | None = None,
+    progress: RollProgress | None = None,
 ) -> Operation:
     """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
 
     `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
     no further node stops, and the error names the rest.
     """
-    left, done, progress = set(nodes), list[int](), progress or Roll()
+    left = set(nodes)
+    done: list[int] = []
+    progress = progress or RollProgress()
     operations = dispatcher.operations
     names, processes = operations.spec.names, operations.processes
     spared = set((yield from operations.fresh_frame()).learners()) - left
@@ -166,7 +211,7 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
                 sorted({f"{frame.names(x.node)} ({x})" for x in lags.values()})
             )
             raise UnavailableError(f"not healthy after {now - began:.0f} s: {names}")
-        yield from sleep(LOOK_S)
+        yield from sleep(POLL_S)
 
 
 def _is_new(part: NodeFrame) -> bool:
@@ -203,9 +248,9 @@ def restart_reasons(old: ClusterSpec, new: ClusterSpec) -> list[str]:
     return fixed + ([KNOBS["power_loss"].label] if old.power_loss != new.power_loss else [])
 
 
-def check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]) -> None:
+def check_restart(frame: ClusterFrame, fixed: list[str], *, is_confirmed: bool) -> None:
     """Raise `CommandError` unless a rolling restart is confirmed and possible."""
-    if args.get("restart") is not True and fixed != ["engine"]:
+    if not is_confirmed and fixed != ["engine"]:
         raise UsageError(
             f"a running log cannot change {', '.join(fixed)}; to restart the nodes one by one, add --restart"
             " (in Python: restart=True)"

@@ -12,12 +12,9 @@ every screen and recording has the same curve.
 import shutil
 import time
 from collections import deque
-from collections.abc import Mapping
 from dataclasses import replace
 from statistics import fmean
 from typing import Any, Final, Protocol
-
-import msgspec
 
 from cluster.common.exits import CommandError, OperationFailedError, UnavailableError, UsageError
 from cluster.emulator.knobs.nodes import changes_to
@@ -32,9 +29,9 @@ from cluster.emulator.status.reads import reading_load
 from cluster.emulator.status.significance import mean_load
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.sweeps import SWEEP_STEP, Sweep, SweepTurn
-from cluster.emulator.supervisor.arguments import integer, text
 from cluster.emulator.supervisor.failover import elections_per_min, leaderless_ms
 from cluster.emulator.supervisor.operations import Operation, Operations, sleep
+from cluster.emulator.supervisor.protocol import StartSweep, Tune
 
 SETTLE_S: Final = 1.0
 SETTLE_S_MAX: Final = 10.0
@@ -46,7 +43,7 @@ RESTORE_TIMEOUT_S: Final = 60.0
 STEADY: Final = 1.05
 """A turn is steady if the rates of its two halves differ by less than this factor."""
 HALVES_MAX: Final = 5
-LOOK_S: Final = 0.25
+POLL_S: Final = 0.25
 KEPT: Final = 4
 """Ended sweeps, for a program that asks for its own after the next one has begun."""
 STOPPED: Final = "it was stopped"
@@ -59,10 +56,14 @@ class Tuner(Protocol):
     def knobs(self) -> Knobs:
         """The values in force."""
 
-    def check(self, changes: Changes, args: Mapping[str, Any]) -> None:
+    @property
+    def revision(self) -> int:
+        """Rises whenever a knob is turned."""
+
+    def check(self, request: Tune) -> None:
         """Raise `CommandError` if a change would be refused."""
 
-    def apply(self, args: Mapping[str, Any]) -> Operation:
+    def apply(self, request: Tune) -> Operation:
         """Make a change."""
 
     def without_limits(self, operation: Operation) -> Operation:
@@ -76,7 +77,10 @@ class Sweeper:
         self._operations, self._tuner = operations, tuner
         self._sweeps: deque[Sweep] = deque(maxlen=KEPT)
         self._running: Operation | None = None
-        self._is_shown = self._shall_stop = self._keeps_load_off = False
+        self._shall_stop = False
+        self._keeps_load_off = False
+        self._final_revision: int | None = None
+        """The revision of the knobs when the newest sweep ended."""
         self._troubles: set[str] = set()
         """The faults that stood when the sweep began."""
         self._added: set[int] = set()
@@ -84,19 +88,23 @@ class Sweeper:
 
     @property
     def shown(self) -> Sweep | None:
-        """The sweep for a frame."""
-        return self._sweeps[-1] if self._is_shown else None
+        """The sweep for a frame. An ended sweep is shown only while its settings are those in force."""
+        if self._running is not None or self._final_revision == self._tuner.revision:
+            return self._sweeps[-1]
+        return None
 
     def step(self) -> None:
         """Go on with the sweep. Called once per turn of the supervisor."""
         if self._running is not None and next(self._running, True):
             self._running = None
+            self._final_revision = self._tuner.revision
 
     def close(self) -> None:
         """Give up the sweep, because the cluster goes down."""
         if self._running is not None:
             self._running.close()
             self._running = None
+            self._final_revision = self._tuner.revision
             self._update(state="ended", problem="the cluster went down")
 
     def give_way(self, changes: Changes) -> None:
@@ -106,22 +114,14 @@ class Sweeper:
         elif changes:
             self._refuse_if_running()
 
-    def hide(self) -> None:
-        """Take an ended sweep out of the frames, because its settings are no longer those in force."""
-        self._is_shown = self._running is not None
+    def find(self, number: int) -> Sweep | None:
+        """Return one of the last `KEPT` sweeps."""
+        return next((sweep for sweep in self._sweeps if sweep.number == number), None)
 
-    def serve(self, args: Mapping[str, Any]) -> dict[str, Any]:
-        """Answer the control verb `sweep`."""
-        match text(args, "do"):
-            case "start":
-                self._start(args)
-            case "stop":
-                self._shall_stop = True
-            case other if other != "look":
-                raise UsageError(f"sweep: unknown request {other!r}")
-        number = integer(args, "number", None)
-        found = [sweep for sweep in self._sweeps if number in (None, sweep.number)]
-        return {"sweep": msgspec.to_builtins(found[-1]) if found else None}
+    def stop(self) -> Sweep | None:
+        """Let a running sweep restore the settings and end. Return the newest sweep."""
+        self._shall_stop = True
+        return self._sweeps[-1] if self._sweeps else None
 
     def _refuse_if_running(self) -> None:
         if self._running is not None:
@@ -129,23 +129,26 @@ class Sweeper:
                 "a sweep is running; wait for it, or stop it with: raftdeck tune --sweep stop"
             )
 
-    def _start(self, args: Mapping[str, Any]) -> None:
+    def start(self, request: StartSweep) -> Sweep:
+        """Begin a sweep, and return it. Raises `CommandError` if one of its values would be refused."""
         self._refuse_if_running()
-        kind, first = self._operations.spec.kind, self._tuner.knobs
-        knob, values, rounds = read_plan(
-            args.get("knob"), args.get("values"), args.get("rounds"), kind
-        )
+        first = self._tuner.knobs
+        kind = self._operations.spec.kind
+        knob, values, rounds = read_plan(request.knob, request.values, request.rounds, kind)
         for value in values:
-            self._tuner.check({"load": True, knob.name: value}, args)
+            changes = {"load": True, knob.name: value}
+            self._tuner.check(Tune(changes, unsafe=request.unsafe, restart=request.restart))
         if why := knob.lacks_effect(first):
             raise UsageError(f"{knob.label}: {why}")
         number = self._sweeps[-1].number + 1 if self._sweeps else 1
         self._sweeps.append(
             Sweep(number=number, knob=knob.name, values=values, rounds=rounds, knobs=first)
         )
-        self._is_shown, self._shall_stop, self._keeps_load_off = True, False, False
+        self._shall_stop = False
+        self._keeps_load_off = False
         self._added.clear()
         self._running = self._run(self._sweeps[-1])
+        return self._sweeps[-1]
 
     def _update(self, **fields: Any) -> None:
         self._sweeps[-1] = replace(self._sweeps[-1], **fields)
@@ -178,16 +181,14 @@ class Sweeper:
         if not changes:
             return
         processes = self._operations.processes
-        before, args = (
-            {*processes},
-            {"options": changes, "unsafe": True, "restart": True, "step": SWEEP_STEP},
-        )
+        before = set(processes)
+        request = Tune(changes, unsafe=True, restart=True, step=SWEEP_STEP)
         # Nodes that a very short timeout keeps busy with elections answer late.
         has_timers = any(KNOBS[name].part == "timers" for name in changes)
         deadline = time.monotonic() + TIMERS_TIMEOUT_S
         while True:
             try:
-                yield from self._tuner.apply(args)
+                yield from self._tuner.apply(request)
                 break
             except UnavailableError:
                 if not has_timers or self._shall_stop or time.monotonic() > deadline:
@@ -221,13 +222,13 @@ class Sweeper:
         yield from self._tune({**timers._asdict(), "stretch": False, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
         frames = yield from self._watch(knobs, SETTLE_S + LOAD_WINDOW_S)
-        gap_ms = yield from leaderless_ms(self._operations, lambda node: self._look(knobs, node))
-        yield from self._look(knobs)
+        gap_ms = yield from leaderless_ms(self._operations, lambda node: self._poll(knobs, node))
+        yield from self._poll(knobs)
         turn = _turn_of(value, frames)
         return replace(turn, leaderless_ms=gap_ms, elections_per_min=elections_per_min(frames))
 
     def _take_turn(self, sweep: Sweep, value: Value) -> Operation:
-        yield from self._look(self._tuner.knobs)
+        yield from self._poll(self._tuner.knobs)
         if KNOBS[sweep.knob].part == "timers":
             return (yield from self._take_timer_turn(sweep, value))
         if self._tuner.knobs.is_poisson:
@@ -243,8 +244,8 @@ class Sweeper:
         knobs = replace(self._tuner.knobs, load=True)
         yield from self._until_writing(knobs)
         yield from self._watch(knobs, SETTLE_S)
-        frame = yield from self._look(knobs)
-        if frame.load and (longer_s := (frame.load.p50_ms or 0) / 1000) > LOOK_S:
+        frame = yield from self._poll(knobs)
+        if frame.load and (longer_s := (frame.load.p50_ms or 0) / 1000) > POLL_S:
             yield from self._watch(knobs, min(longer_s, SETTLE_S_MAX))
         if frame.emulation is not None:
             return (yield from self._measure_steadily(value, knobs))
@@ -255,10 +256,10 @@ class Sweeper:
         yield from self._tune({"load": False})
         deadline = time.monotonic() + WRITES_TIMEOUT_S
         while time.monotonic() < deadline:
-            load = (yield from self._look(self._tuner.knobs)).load
+            load = (yield from self._poll(self._tuner.knobs)).load
             if not (load and (load.writers or load.is_finishing)):
                 return
-            yield from sleep(LOOK_S / 2)
+            yield from sleep(POLL_S / 2)
 
     def _measure_steadily(self, value: Value, knobs: Knobs) -> Operation:
         """Measure two halves of at least three latencies each, and go on while their rates differ."""
@@ -288,7 +289,7 @@ class Sweeper:
         """Wait until new writes are acknowledged, or new reads are answered."""
         deadline, acked = time.monotonic() + WRITES_TIMEOUT_S, None
         while True:
-            frame = yield from self._look(knobs)
+            frame = yield from self._poll(knobs)
             if (load := frame.load) and not (load.is_auditing or load.is_finishing):
                 if acked is not None and load.acked + load.reads > acked:
                     return
@@ -296,17 +297,17 @@ class Sweeper:
             if time.monotonic() > deadline:
                 why = load.problem if load and load.problem else "see: raftdeck status"
                 raise UnavailableError(f"no write succeeded for {WRITES_TIMEOUT_S:.0f} s; {why}")
-            yield from sleep(LOOK_S / 2)
+            yield from sleep(POLL_S / 2)
 
     def _watch(self, knobs: Knobs, seconds: float) -> Operation:
         """Return the frames of some time."""
         end, frames = time.monotonic() + seconds, []
         while (left_s := end - time.monotonic()) > 0:
-            yield from sleep(min(LOOK_S, left_s))
-            frames.append((yield from self._look(knobs)))
+            yield from sleep(min(POLL_S, left_s))
+            frames.append((yield from self._poll(knobs)))
         return frames
 
-    def _look(self, knobs: Knobs, frozen: int | None = None) -> Operation:
+    def _poll(self, knobs: Knobs, frozen: int | None = None) -> Operation:
         """Return a frame. Raises `CommandError` if something else than the sweep has changed the cluster."""
         frame = yield from self._operations.fresh_frame()
         if self._shall_stop:

@@ -10,13 +10,14 @@ Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot
 Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an earlier experiment.
 """
 
-import contextlib
 import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import structs
 
 from cluster.common.exits import (
     CommandError,
@@ -54,32 +55,26 @@ from cluster.emulator.knobs.table import (
 from cluster.emulator.knobs.timers import timers_of, usual_timers
 from cluster.emulator.spec import ClusterSpec, require_extra
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.emulator.status.knobs import STRETCHED, TUNED, Knobs
+from cluster.emulator.status.knobs import TUNED, Knobs
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.status.stretching import stretch_of
-from cluster.emulator.supervisor.arguments import ActionRequest, integer, options, step
-from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.dispatch import Dispatcher
 from cluster.emulator.supervisor.engine_change import LEDGER, EngineChange
 from cluster.emulator.supervisor.members import Members
-from cluster.emulator.supervisor.observe.machine import MachineMeter
 from cluster.emulator.supervisor.operations import Operation, sleep
 from cluster.emulator.supervisor.own_load import OwnLoad
+from cluster.emulator.supervisor.protocol import RollProgress, Tune
 from cluster.emulator.supervisor.rolling import (
     HEALTHY_TIMEOUT_S,
-    LOOK_S,
-    Roll,
+    POLL_S,
+    RollingRestarts,
     check_restart,
-    check_roll,
     is_recovering,
     restart_again,
     restart_reasons,
     roll,
 )
-from cluster.emulator.supervisor.sweeper import Sweeper
 from cluster.emulator.supervisor.unmetered import unmetered
-from cluster.emulator.supervisor.write_times import WriteTimes
 from node.hardware.notation import texts_of
 from node.raft.quorum import quorum_size
 from node.raft.types import HOLD_BYTES_MAX
@@ -89,18 +84,27 @@ LOAD_NOTICE_S: Final = 0.2
 """The load hears of a slower policy this long before the nodes, so it leaves no long queue at the leader."""
 SLOW_RATE: Final = 0.5
 """The first rate of the load in a cluster whose messages people follow."""
-_QUORUM_LOOK_S: Final = 0.25
+_QUORUM_POLL_S: Final = 0.25
 _SETTINGS: Final = ("wal", "compression", "power_loss", "engine")
 """The fields of `NodeSettings` that knobs change."""
 
 
 class Tuning:
-    """The knobs of one cluster. Main thread."""
+    """Applies the knobs of one cluster to its nodes and its load. Main thread."""
 
     def __init__(
-        self, dispatcher: Dispatcher, members: Members, run_dir: Path, starter: Starter
+        self,
+        dispatcher: Dispatcher,
+        members: Members,
+        run_dir: Path,
+        load: OwnLoad,
+        rolls: RollingRestarts,
     ) -> None:
-        self._dispatcher, self._members, self._run_dir = dispatcher, members, run_dir
+        self._dispatcher = dispatcher
+        self._members = members
+        self._run_dir = run_dir
+        self._load = load
+        self._rolls = rolls
         self._operations = operations = dispatcher.operations
         self._first = spec = operations.spec
         self._timers = self._first_timers = spec.timers_at(slow=False)
@@ -114,38 +118,43 @@ class Tuning:
             hardware=preset_of(texts_of(spec)),
         )
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
-        self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
+        self._engines = EngineChange(operations, members)
         self._tempo = ""
         """See `NodeConfig.tempo`."""
         self._leader_nodes: tuple[int, ...] = ()
         self._pacing: Operation | None = None
-        self._load = OwnLoad(operations, run_dir, starter)
         self._deliveries: dict[int, Operation] = {}
         self._refusals: dict[int, str] = {}
         """Why a node has refused the last request of its delivery."""
         self._syncing: set[int] = set()
         """The nodes that have answered their delivery, but have not synced yet."""
-        self._is_restarting = self._are_limits_lifted = False
+        self._are_limits_lifted = False
         self._has_unsynced = not self._knobs.is_durable
         """Whether a power cut may take acknowledged writes."""
         self._lives: dict[int, int] = {}
         """The processes when syncs were switched off. Later nodes count from their first start."""
         self._securing: Operation | None = None
-        self._machine = MachineMeter()
         self._changes_under_way = 0
-        self._rolls: dict[int, Roll] = {}
-        """By the pid of the caller, while its request lasts. So nobody stops another's rolling restart."""
-        self._stretch_told_ms = 0
-        self.sweeper = Sweeper(operations, self)
+        self.revision = 0
+        """Rises whenever a user or a sweep turns a knob."""
         self._unmetered = ""
         self._tell_unmetered()
-        operations.observer.with_knobs = self._with_knobs
 
     @property
     def knobs(self) -> Knobs:
         """The values in force. `node add` and `node remove` change the number of nodes and their places too."""
         members = self._members
         return replace(self._knobs, nodes=len(members.wanted), regions=members.spec.regions)
+
+    @property
+    def shown_knobs(self) -> Knobs:
+        """The values for a frame. Syncs count as off until the earlier writes are durable."""
+        return replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
+
+    @property
+    def is_changing_pace(self) -> bool:
+        """Whether the nodes have the timers that bridge a change."""
+        return self._pacing is not None
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -187,22 +196,21 @@ class Tuning:
         self._adopt(self.knobs, self.knobs, "")
         self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
 
-    def step(self) -> None:
-        """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
-        if (failure := self._load.step()) and self._knobs.load:
-            self._stop_load(failure)
+    def follow_members(self) -> None:
+        """Send new settings if a membership change has affected the regions. Called once per turn."""
         has_moved = self._leader_nodes != leader_nodes(self._knobs, self._members.wanted)
         if has_moved or self._knobs.regions != self._members.spec.regions:
             self._send_settings()
-        self.sweeper.step()
-        self._times.step()
-        self._engines.step(is_restarting=self._is_restarting)
+
+    def step(self) -> None:
+        """Continue the requests to nodes. Called once per turn."""
+        self._engines.step(is_restarting=self._rolls.is_running)
         for node, delivery in list(self._deliveries.items()):
             if next(delivery, True):
                 del self._deliveries[node]
         if self._pacing is not None and next(self._pacing, True):
             self._pacing = None
-        if self._deliveries or self._is_restarting or not self._knobs.is_durable:
+        if self._deliveries or self._rolls.is_running or not self._knobs.is_durable:
             self._securing = None
         elif self._has_unsynced:
             self._securing = self._securing or self._until_quorum_has_writes()
@@ -210,45 +218,46 @@ class Tuning:
                 self._has_unsynced, self._securing = False, None
 
     def close(self) -> None:
-        """End the load for good."""
-        self.sweeper.close()
+        """Show the load as off, because the cluster goes down."""
         self._knobs = replace(self._knobs, load=False)
-        self._load.close()
 
-    def serve_load(self, report: Mapping[str, Any]) -> dict[str, Any]:
-        """Take a report of the load's process, and tell it what to do."""
-        if (reason := self._load.take(report, self._knobs)) and self._knobs.load:
-            self._stop_load(reason)
-        sampled = self._times.serve_load(report.get("times", ()))
-        return {"sampled": sampled, "knobs": asdict(self.knobs), "epoch": self._load.epoch}
+    def stop_load(self, reason: str) -> None:
+        """Switch the load off because it cannot continue, unless it is off already."""
+        before = self._knobs
+        if not before.load:
+            return
+        self._knobs = replace(before, load=False)
+        self._load.note_stop(reason)
+        text = describe_change(before, self._knobs)
+        self._operations.events.add(TUNED, text, cause="system", effect=reason)
 
-    def tune(self, args: Mapping[str, Any]) -> Operation:
-        """Carry out `LocalCluster.tune`."""
-        self.sweeper.give_way(read_changes(options(args), self._first.kind))
-        is_change = bool(options(args))
+    def tune(self, request: Tune) -> Generator[None, None, Knobs]:
+        """Make a user's change, and return the values in force. No sweep can begin meanwhile."""
+        is_change = bool(request.options)
         self._changes_under_way += is_change
         try:
-            with self._followed(integer(args, "caller", 0) or 0) as progress:
-                return (yield from self.apply(args, progress))
+            with self._rolls.followed(request.caller) as progress:
+                yield from self.apply(request, progress)
         finally:
             self._changes_under_way -= is_change
+        return self.knobs
 
-    def check(self, changes: Changes, args: Mapping[str, Any]) -> None:
+    def check(self, request: Tune) -> None:
         """Raise `CommandError` if a sweep could not make this change now."""
         if self._changes_under_way:
             raise OperationFailedError("a change of knobs is in progress; try again after it")
-        after = self._checked(self._read(changes), args)
+        after = self._checked(self._read(request.options), request)
         if self._knobs.engine == LEDGER != after.engine:
             raise UsageError(
                 "a sweep of the engine would end this cluster's ledger for good; sweep a cluster with another engine"
             )
         frame = self._operations.observer.newest_frame(os.getpid())
         if fixed := restart_reasons(self._operations.spec, self._spec_of(after)):
-            check_restart(frame, fixed, args)
+            check_restart(frame, fixed, is_confirmed=request.restart)
         if after.nodes != self.knobs.nodes:
             self._checked_resize(frame, after.nodes)
 
-    def _checked(self, changes: Changes, args: Mapping[str, Any]) -> Knobs:
+    def _checked(self, changes: Changes, request: Tune) -> Knobs:
         """Return the knobs after a change. Raises `CommandError` if they cannot work, or are not confirmed."""
         after = self._changed(changes)
         self._spec_of(after)
@@ -264,7 +273,7 @@ class Tuning:
             check_leader_region(after, self._members.wanted)
         if after.writes_records and not self._first.dlog_groups:
             raise UsageError("load type: this cluster has no groups for logs (up --dlog-groups)")
-        if self._knobs.is_durable and not after.is_durable and args.get("unsafe") is not True:
+        if self._knobs.is_durable and not after.is_durable and not request.unsafe:
             raise UsageError(f"{NOT_DURABLE}; confirm it with --unsafe (in Python: unsafe=True)")
         return after
 
@@ -281,7 +290,7 @@ class Tuning:
     def _select(self, selector: str) -> tuple[int, ...]:
         return select(selector, self._operations.observer.newest_frame(os.getpid())).nodes
 
-    def _read(self, given: Mapping[str, Any]) -> Changes:
+    def _read(self, given: Mapping[str, object]) -> Changes:
         kind = self._first.kind
         changes = with_selected(read_changes(given, kind), self._select)
         changes = with_watching(changes, self._knobs, kind)
@@ -298,26 +307,28 @@ class Tuning:
             raise UnsupportedFaultError("value size: your client decides what a write stores")
         return changes
 
-    def apply(self, args: Mapping[str, Any], progress: Roll | None = None) -> Operation:
+    def apply(self, request: Tune, progress: RollProgress | None = None) -> Operation:
         """Make a change for a user or for a sweep."""
-        changes, progress = self._read(options(args)), progress or Roll()
+        changes = self._read(request.options)
+        progress = progress or RollProgress()
         if "nodes" in changes:
             yield from self._operations.replayed()
         if is_new_engine := self._engines.needs_restart(changes.get("engine")):
-            args = {**args, "restart": True}
+            request = structs.replace(request, restart=True)
             progress.step = "the nodes write snapshots for the new engine"
-            yield from self._prepare_engine(changes, args)
-        if args.get("restart") is True and self._needs_restart(changes):
+            yield from self._prepare_engine(changes, request)
+        if request.restart and self._needs_restart(changes):
             progress.step = "waiting until all nodes are healthy"
             yield from self._let_nodes_recover()
-        if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
-            raise OperationFailedError("a rolling restart is in progress; try again after it")
-        before, by = self.knobs, step(args)
-        after = self._checked(changes, args)
+        if any(KNOBS[name].part != "load" for name in changes):
+            self._rolls.refuse_if_running()
+        before = self.knobs
+        by = request.step
+        after = self._checked(changes, request)
         spec = self._spec_of(after)
         frame = self._operations.observer.newest_frame(os.getpid())
         if fixed := ["engine"] if is_new_engine else restart_reasons(self._operations.spec, spec):
-            check_restart(frame, fixed, args)
+            check_restart(frame, fixed, is_confirmed=request.restart)
         told = self.settings
         if after.nodes != before.nodes:
             self._members.change(*self._checked_resize(frame, after.nodes), by)
@@ -334,6 +345,10 @@ class Tuning:
         elif self.settings != told or _changes_pace(before, after) or is_repeated:
             is_limited = before.load and spec.wal.writes_per_sync > 0
             yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
+        yield from self._until_in_force(changes, after)
+
+    def _until_in_force(self, changes: Changes, after: Knobs) -> Operation:
+        """Wait for the effects that take longer than the delivery of the settings."""
         if "engine" in changes:
             yield from self._engines.until_stored()
         if after.is_durable and not changes.keys().isdisjoint(("sync", "wal")):
@@ -341,15 +356,14 @@ class Tuning:
         if any(KNOBS[name].part in ("pace", "timers", "hardware") for name in changes):
             yield from self._until_paced()
         if not OF_HARDWARE.isdisjoint(changes):
-            self._operations.ports.see(self._operations.observer.newest_frame(os.getpid()))
-            yield from self._operations.ports.settle()
+            self._operations.gateways.see(self._operations.observer.newest_frame(os.getpid()))
+            yield from self._operations.gateways.settle()
         if "nodes" in changes:
             yield from self._members.until_settled(
                 f"the cluster changes to {counted(after.nodes, 'node')}"
             )
         if any(KNOBS[name].part == "records" for name in changes):
             yield from self._until_log_is_made()
-        return asdict(self.knobs)
 
     def _until_log_is_made(self) -> Operation:
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
@@ -359,39 +373,6 @@ class Tuning:
                     f"the load has not changed its log {LOG} yet; the change continues: see raftdeck status"
                 )
             yield
-
-    def _tell_stretch(self, frame: ClusterFrame) -> None:
-        """Add an event when a short timeout that the user has chosen is stretched, and again when that doubles."""
-        knobs = self._knobs
-        if self._pacing is not None or not knobs.stretch:
-            self._stretch_told_ms = 0
-        elif (
-            (found := stretch_of(frame))
-            and found.overrules_user
-            and found.set_ms == knobs.election_ms_min
-            and found.used_ms >= 2 * self._stretch_told_ms
-        ):
-            self._stretch_told_ms = found.used_ms
-            self._operations.events.add(
-                STRETCHED,
-                f"{frame.names(found.node)} raised its {found}",
-                cause="system",
-                node=found.node,
-                effect="tune --stretch off prevents this",
-            )
-
-    def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:
-        self._tell_stretch(frame)
-        knobs = replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
-        has_writes = knobs.load or any(x.rates and x.rates.writes_per_s for x in frame.nodes)
-        return replace(
-            frame,
-            knobs=knobs,
-            load=self._load.figures(knobs),
-            sweep=self.sweeper.shown,
-            write_time=self._times.of(frame),
-            machine=self._machine.load() if has_writes else None,
-        )
 
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
@@ -437,7 +418,7 @@ class Tuning:
         if after.load:
             self._load.start()
         if text := describe_change(before, after):
-            self.sweeper.hide()
+            self.revision += 1
             effect = "" if after.is_durable else "NOT DURABLE"
             self._operations.events.add(TUNED, text, cause="user", effect=effect, step=by)
         self._tell_unmetered()
@@ -446,12 +427,6 @@ class Tuning:
         before, self._unmetered = self._unmetered, unmetered(self._operations.spec, self._first)
         if self._unmetered not in ("", before):
             self._operations.events.add("doubt", self._unmetered, cause="system")
-
-    def _stop_load(self, reason: str) -> None:
-        before, self._knobs = self._knobs, replace(self._knobs, load=False)
-        self._load.stop_reason = reason
-        text = describe_change(before, self._knobs)
-        self._operations.events.add(TUNED, text, cause="system", effect=reason)
 
     def _checked_resize(self, frame: ClusterFrame, nodes: int) -> tuple[int, tuple[int, ...]]:
         """Return how many nodes join, and which leave. Raises `CommandError` if they cannot."""
@@ -506,13 +481,15 @@ class Tuning:
                     self._refusals[node] = str(error)
                 except CommandError:  # it still reads its log
                     self._refusals.pop(node, None)
-            yield from sleep(LOOK_S)
+            yield from sleep(POLL_S)
 
     # --- changing the pace (`node.runtime.timers`) ----------------------------------------------
 
     def _finish_pacing(self) -> Operation:
         """Make the second step when all nodes that run have made the first. It goes on without the command."""
-        while self._is_restarting or self._deliveries.keys() - self._nodes_in(ProcessState.FROZEN):
+        while self._rolls.is_running or self._deliveries.keys() - self._nodes_in(
+            ProcessState.FROZEN
+        ):
             yield
         yield from sleep(PATIENT_S)
         self._tempo, processes = final_tempo(self._knobs), self._operations.processes
@@ -563,7 +540,7 @@ class Tuning:
                 _has_quorum(frame, *x) for x in commits.items()
             ):
                 return
-            yield from sleep(_QUORUM_LOOK_S)
+            yield from sleep(_QUORUM_POLL_S)
 
     def _may_lack_copies(self) -> bool:
         lives = ((x.starts, self._lives.get(n, 1)) for n, x in self._operations.processes.items())
@@ -582,101 +559,84 @@ class Tuning:
 
     # --- rolling restart --------------------------------------------------------------
 
-    def serve_roll(self, args: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the progress of a caller's rolling restart. With `stop`, it ends after the present node."""
-        progress = self._rolls.get(integer(args, "caller", 0) or 0) or Roll()
-        progress.shall_stop |= args.get("stop") is True
-        return asdict(progress)
-
-    @contextlib.contextmanager
-    def _followed(self, caller: int) -> Iterator[Roll]:
-        """Yield the progress that `serve_roll` gives to a caller. 0: nobody will ask."""
-        progress = Roll()
-        if caller:
-            self._rolls.setdefault(caller, progress)
-        try:
-            yield progress
-        finally:
-            if self._rolls.get(caller) is progress:
-                del self._rolls[caller]
-
-    def roll(self, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
-        """Carry out `node restart --rolling`. Two at once would stop two nodes."""
-        if self._is_restarting:
-            raise OperationFailedError("a rolling restart is in progress; try again after it")
-        self._is_restarting = True
-        try:
-            with self._followed(request.caller) as progress:
-                yield from self._members.until_settled("the membership is changing")
-                warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
-                lines = yield from roll(self._dispatcher, nodes, request.step, progress=progress)
-            return lines + warnings
-        finally:
-            self._is_restarting = False
-
-    def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
+    def _needs_restart(self, changes: Changes) -> bool:
         after = self._spec_of(self._changed(changes))
         return bool(restart_reasons(self._operations.spec, after))
 
-    def _prepare_engine(self, changes: Changes, args: Mapping[str, Any]) -> Operation:
+    def _prepare_engine(self, changes: Changes, request: Tune) -> Operation:
         """Refuse what cannot work before any node writes a snapshot. A rolling restart refuses the change later."""
-        self._checked(changes, args)
+        self._checked(changes, request)
         yield from self._let_nodes_recover()
-        if not self._is_restarting:
+        if not self._rolls.is_running:
             frame = yield from self._operations.fresh_frame()
-            check_restart(frame, ["engine"], args)
+            check_restart(frame, ["engine"], is_confirmed=request.restart)
             yield from self._engines.prepare(frame)
 
     def _let_nodes_recover(self) -> Operation:
         """Wait for nodes that are unhealthy only for a moment, as after an election or a start."""
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
-        while not self._is_restarting and time.monotonic() < deadline:
+        while not self._rolls.is_running and time.monotonic() < deadline:
             frame = yield from self._operations.fresh_frame()
             if not is_recovering(frame):
                 return
-            yield from sleep(LOOK_S)
+            yield from sleep(POLL_S)
 
-    def _restart_or_undo(self, before: Knobs, by: str, progress: Roll) -> Operation:
+    def _restart_or_undo(self, before: Knobs, by: str, progress: RollProgress) -> Operation:
         """Restart the nodes one by one, the leader last. If that fails, return to the earlier settings."""
-        operations = self._operations
-        lives = {node: process.starts for node, process in operations.processes.items()}
-        self._is_restarting = True
-        try:
-            yield from self._members.until_settled("the membership is changing")
-            learners = (
-                x for x in self._members.spec.wanted_learners if operations.processes[x].alive
+        processes = self._operations.processes
+        untouched = {node: process.starts for node, process in processes.items()}
+        with self._rolls.running():
+            try:
+                yield from self._members.until_settled("the membership is changing")
+                learners = self._members.spec.wanted_learners
+                nodes = (
+                    *(node for node in learners if processes[node].alive),
+                    *self._members.wanted,
+                )
+                # A node needs the undo even if it only stops.
+                yield from roll(
+                    self._dispatcher, nodes, by, lambda node: untouched.pop(node, 0), progress
+                )
+            except CommandError as error:
+                progress.step = "a node has failed; restoring the earlier settings"
+                progress.share = 0.0
+                remarks = yield from self._undo_restart(before, by, untouched)
+                text = f"the rolling restart failed and was undone: {error}{remarks}"
+                raise CommandError(error.exit_code, text) from None
+
+    def _undo_restart(self, before: Knobs, by: str, untouched: Mapping[int, int]) -> Operation:
+        """Return to the earlier settings, and say what could not be undone.
+
+        `untouched` has the incarnations of the nodes that the rolling restart has not reached.
+        """
+        old: dict[str, Any] = {
+            name: knob.of(before) for name, knob in KNOBS.items() if knob.part in ("log", "timers")
+        }
+        old["engine"] = engine = self._engines.stored
+        # Without its tracer, a server has no emulated disk.
+        texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
+        self._members.store_hardware(texts)
+        self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
+        restarted = [
+            node
+            for node, process in self._operations.processes.items()
+            if process.starts != untouched.get(node)
+        ]
+        remarks = ""
+        if engine != before.engine:
+            remarks += (
+                f"; but the engine is now {engine}. When all nodes are healthy, run:"
+                f" raftdeck tune --engine {engine}"
             )
-            nodes = (*learners, *self._members.wanted)
-            # A node needs the undo even if it only stops.
-            yield from roll(self._dispatcher, nodes, by, lambda node: lives.pop(node, 0), progress)
-        except CommandError as error:
-            progress.step, progress.share = "a node has failed; restoring the earlier settings", 0.0
-            old: dict[str, Any] = {
-                name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
-            }
-            old["engine"] = self._engines.stored
-            # Without its tracer, a server has no emulated disk.
-            texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
-            self._members.store_hardware(texts)
-            self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
-            new = [node for node, x in operations.processes.items() if x.starts != lives.get(node)]
-            text = f"the rolling restart failed and was undone: {error}"
-            if old["engine"] != before.engine:
-                text += (
-                    f"; but the engine is now {old['engine']}. When all nodes are healthy, run:"
-                    f" raftdeck tune --engine {old['engine']}"
-                )
-            if left := (yield from restart_again(self._dispatcher, new, by)):
-                # While a delivery lasts, frames do not count the node as durable.
-                self._deliveries |= {node: self._deliver(node, 0) for node in left}
-                text += (
-                    f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
-                    " another restart could break the quorum. When all nodes are healthy, restart"
-                    " these one by one"
-                )
-            raise CommandError(error.exit_code, text) from None
-        finally:
-            self._is_restarting = False
+        if left := (yield from restart_again(self._dispatcher, restarted, by)):
+            # While a delivery lasts, frames do not count the node as durable.
+            self._deliveries |= {node: self._deliver(node, 0) for node in left}
+            remarks += (
+                f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
+                " another restart could break the quorum. When all nodes are healthy, restart"
+                " these one by one"
+            )
+        return remarks
 
 
 def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:

@@ -5,12 +5,13 @@ Nodes are asked only while the cluster acknowledges writes, so an idle cluster p
 
 import time
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
 
-from cluster.common.exits import CommandError, UsageError
+from cluster.common.exits import CommandError
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.write_time import (
@@ -83,21 +84,18 @@ class WriteTimes:
             if next(asking, True):
                 del self._asking[node]
 
-    def serve_load(self, found: object) -> list[tuple[int, int]]:
+    def take_client_times(
+        self, rows: Iterable[tuple[int, int, ClientTimes]]
+    ) -> list[tuple[int, int]]:
         """Take the load's times of the writes that it was asked about. Return the next ones (`WriteTiming.find`)."""
-        try:
-            rows = msgspec.convert(found, list[tuple[int, int, ClientTimes]])
-        except msgspec.ValidationError as error:
-            raise UsageError(f"load: {error}") from None
         known = {(request_id, revision): times for request_id, revision, times in rows}
         wanted: list[tuple[int, int]] = []
         for write in self._writes.values():
             if write.leader is None or write.path is None:
                 continue
             name = write.leader.request_id, write.leader.revision
-            if (
-                not write.was_asked and len(wanted) < REQUEST_ITEMS_MAX
-            ):  # the next report must hold them
+            # The next report must have room for all of them.
+            if not write.was_asked and len(wanted) < REQUEST_ITEMS_MAX:
                 write.was_asked = True
                 wanted.append(name)
             elif (times := known.get(name)) and times.answered - times.sent > write.path.latency:

@@ -35,7 +35,7 @@ from cluster.common.files.output_kinds import BACKUP
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import load_spec
 from cluster.emulator.status.dlog import unlisted
-from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.control import AdminConnection
 from cluster.services.backup.archive import GroupTotals, write_backup
 from cluster.services.backup.gather import (
     PERCOLATOR_LOSS,
@@ -119,7 +119,7 @@ class _Nodes(Closing):
         self._frame = cluster.frame()
         self._is_syncing = self._frame.knobs is None or self._frame.knobs.is_durable
         self._unlisted = unlisted(self._frame)
-        self._controls: dict[int, Control] = {}
+        self._controls: dict[int, AdminConnection] = {}
 
     @override
     def close(self) -> None:
@@ -230,7 +230,7 @@ class _Nodes(Closing):
         """Let a node write a snapshot of all that it has applied. Return the file."""
         control = self._controls.get(node)
         if control is None:
-            control = self._controls[node] = Control(self._cluster.run_dir, node)
+            control = self._controls[node] = AdminConnection(self._cluster.run_dir, node)
         answer = control.request("snapshot", {"group": group}, ASK_S)
         index = answer["applied"]
         failures, problem = self._failures(node)

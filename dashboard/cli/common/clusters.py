@@ -28,19 +28,6 @@ def attach(cluster: str | None) -> LocalCluster:
     return found
 
 
-def note_release_of(name: str) -> None:
-    """Name both versions if a cluster of this name runs, and another release has started it."""
-    from cluster.common.files.paths import FileLock, run_dir_of
-    from cluster.emulator.supervisor.control import Control
-
-    if FileLock.is_held(run_dir := run_dir_of(name)):
-        with (
-            contextlib.suppress(CommandError),
-            Control(run_dir) as control,
-        ):  # it is frozen, or ends
-            control.greet(ASK_S)
-
-
 def only_cluster() -> str:
     """Return the name of the only running cluster, or else of the only stored one."""
     from cluster.common.files.known import how_to_begin, known_clusters

@@ -74,8 +74,10 @@ def dash(
         look = look_of(ascii_only=ascii_only, light=light, hz=hz, shots=shots)
         return show_recording(replay, look, large=large)
     from cluster.emulator.local import find_run_dir
+    from cluster.emulator.supervisor.control import refuse_other_version
 
     run_dir = find_run_dir(name or cluster)
+    refuse_other_version(run_dir)
     advise_on(run_dir.name)
     data_dir = data_dir_of(run_dir)
     look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=data_dir, shots=shots)

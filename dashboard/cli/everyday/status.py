@@ -214,11 +214,14 @@ def _watch(
 ) -> None:
     from cluster.common.exits import CommandError, Exit
     from cluster.emulator.local import find_run_dir
+    from cluster.emulator.supervisor.control import refuse_other_version
     from dashboard.sources.live import LiveSource
 
     if as_json:
         raise CommandError(Exit.USAGE, "--watch cannot be used with --json")
-    source = LiveSource(find_run_dir(cluster), back_ms=0)
+    run_dir = find_run_dir(cluster)
+    refuse_other_version(run_dir)
+    source = LiveSource(run_dir, back_ms=0)
     try:
         lines = plain_lines or not sys.stdout.isatty()
         _follow(source, group, plain_lines=lines, ascii_only=ascii_only)

@@ -14,7 +14,7 @@ from cluster.common.files.endpoints import SERVICES
 from cluster.common.files.set_aside import undo_interrupted_recovery
 from cluster.common.names import NUMBERED
 from dashboard.cli.common import guests, own_client, progress, servers
-from dashboard.cli.common.clusters import attach, note_release_of
+from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option, on_option
 from dashboard.cli.common.output import advise_on, note, print_json
@@ -158,7 +158,6 @@ def up(
     if not server:
         for warning in spec.idle_settings():
             note(f"warning: {warning}")
-    note_release_of(spec.name)
     began = time.monotonic()
     # With --detach too, the cluster ends with this process until the command has announced it.
     cluster = _launch(spec, program)
@@ -179,8 +178,11 @@ def up(
 
 
 def _launch(spec: ClusterSpec, program: NodeProgram | None) -> LocalCluster:
+    from cluster.common.files.paths import run_dir_of
     from cluster.emulator.local import LocalCluster
+    from cluster.emulator.supervisor.control import refuse_other_version
 
+    refuse_other_version(run_dir_of(spec.name))
     try:
         with progress.showing("starting the supervisor"):
             return LocalCluster.launch(spec, program)
@@ -394,7 +396,9 @@ def down(cluster: str | None, as_json: bool) -> None:
 
     `raftdeck up` starts it again from its data, `raftdeck rm` removes the data.
     """
+    from cluster.common.release import OtherVersionError
     from cluster.emulator.local import (
+        end_cluster_in,
         end_cluster_of,
         find_run_dir,
         names_directory,
@@ -408,6 +412,10 @@ def down(cluster: str | None, as_json: bool) -> None:
     try:
         run_dir = find_run_dir(cluster)
         found = attach(str(cluster) if cluster else None)
+    except OtherVersionError:
+        holder = end_cluster_in(find_run_dir(cluster), _DOWN)
+        _say_down(holder.name, holder.data_dir, as_json=as_json)
+        return
     except CommandError as error:
         if holder := _end_lost(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)

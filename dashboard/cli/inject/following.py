@@ -11,6 +11,7 @@ from typing import Final
 from cluster.common.exits import CommandError
 from cluster.emulator.local import STEP_VARIABLE, LocalCluster
 from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.protocol import FollowRoll
 
 LOOK_S: Final = 0.25
 _CONTINUES: Final = (
@@ -45,9 +46,9 @@ def follow_roll[T](
     """
 
     def ask(*, stop: bool) -> None:
-        found = control.request("roll", {"caller": os.getpid(), "stop": stop})
-        if found["step"]:
-            show(found["step"], None if stop else found["share"])
+        found = control.request(FollowRoll(os.getpid(), stop=stop))
+        if found.step:
+            show(found.step, None if stop else found.share)
 
     def until_ended(*, stop: bool) -> None:
         while not wait([result], LOOK_S).done:

@@ -63,13 +63,6 @@ def _command(action: Action) -> Verb:
     def act(
         selector: str, seed: int | None, cluster: str | None, as_json: bool, **given: str | None
     ) -> None:
-        if action.name == "disk-at" and selector in OPTIONS["point"].words:
-            # The releases took the selector last.
-            selector, given["point"], given["effect"] = (
-                str(given["effect"]),
-                selector,
-                given["point"],
-            )
         options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
         seed = _seed_of_run(found) if seed is None else seed

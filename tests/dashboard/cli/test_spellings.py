@@ -13,6 +13,7 @@ import pytest
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.options import OPTIONS
 from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.protocol import SpecDocument
 from dashboard.cli.common import guesses, spellings
 from dashboard.cli.common.commands import Verb, verb
 from dashboard.cli.common.numbers import unit_of
@@ -204,7 +205,7 @@ def test_under_latin_1_the_dashboard_draws_ascii_and_reads_keys(monkeypatch):
 
 
 def test_status_with_ascii_prints_only_ascii(home, healthy_frame, monkeypatch, capfd):
-    document = {"json": ClusterSpec("deck", home).to_json()}
+    document = SpecDocument(ClusterSpec("deck", home).to_json(), str(home))
     cluster = SimpleNamespace(frame=lambda: healthy_frame, _document=document, run_dir=home)
     monkeypatch.setattr(status, "attach", lambda _: cluster)
     for words, is_ascii in (([], False), (["--ascii"], True)):

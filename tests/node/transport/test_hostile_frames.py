@@ -122,10 +122,10 @@ def counted(cluster: LocalCluster) -> Counts:
                 }
             )
     with Control(cluster.run_dir) as control:
-        own = control.request("hello")["control"]
-    assert own["unsent"] == 0
+        own = control.greet().control
+    assert own.unsent == 0
     counts["supervisor", 0] = Counter(
-        {Verdict.MALFORMED: own["malformed"], Verdict.REFUSED: own["refused"]}
+        {Verdict.MALFORMED: own.malformed, Verdict.REFUSED: own.refused}
     )
     return counts
 

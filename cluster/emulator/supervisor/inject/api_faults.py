@@ -161,8 +161,8 @@ def move_coordinators(faults: Faults, fault: Running) -> Operation:
 
 
 def _publish_roles(operations: Operations) -> Operation:
-    operations.ports.see((yield from operations.fresh_frame()))
-    yield from operations.ports.settle()
+    operations.gateways.see((yield from operations.fresh_frame()))
+    yield from operations.gateways.settle()
 
 
 def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:

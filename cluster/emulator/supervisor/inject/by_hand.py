@@ -17,7 +17,7 @@ from node.transport.held import Label
 
 MATCH_S: Final = 2.0
 """How long a verb waits for its messages. A reply appears only after its sender's sync."""
-_LOOK_S: Final = 0.02
+_POLL_S: Final = 0.02
 _REPLY_S: Final = 0.05
 """A step ends this much later, so that the next one finds the replies, and does not go on to a timer."""
 _DEEDS: Final = {
@@ -70,7 +70,7 @@ def pass_on(faults: Faults, fault: Running) -> Operation:
             break
         if time.monotonic() > deadline:
             raise OperationFailedError(_no_match(fault, found, able, held))
-        yield from fault.pause(_LOOK_S)
+        yield from fault.pause(_POLL_S)
     chosen = able[: wanted or None]
     for sender in dict.fromkeys(one.sender for one in chosen):
         own = [one for one in chosen if one.sender == sender]
@@ -96,7 +96,7 @@ def time_out(faults: Faults, fault: Running) -> Operation:
                     f"{fault.names(node)} must not campaign while its leader renews a read lease;"
                     " first: raftdeck net hold all"
                 )
-            yield from fault.pause(_LOOK_S)
+            yield from fault.pause(_POLL_S)
         if done == "no voter":
             raise OperationFailedError(f"{fault.names(node)} is not a voter, so it cannot campaign")
         fault.struck()
@@ -136,7 +136,7 @@ def _run_timers(faults: Faults, fault: Running) -> Operation:
             fault.struck(len(deeds))
             fault.notes += deeds
             return
-        yield from fault.pause(_LOOK_S)
+        yield from fault.pause(_POLL_S)
     raise OperationFailedError(f"{fault.line}: no message is held, and none of them may campaign")
 
 

@@ -16,7 +16,7 @@ _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
 """This error says that the batch is in the log, so `client fail` applies the request too."""
 
 
-def at_the_ports(faults: Faults, fault: Running) -> Operation:
+def at_the_gateways(faults: Faults, fault: Running) -> Operation:
     """Run any fault of the group `client`."""
     rule = _rule(faults, fault)
     tally = Tally(faults.run_dir, fault.number, rule.times)
@@ -92,7 +92,7 @@ def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
         fault.client_rule = None
         faults.share_client_rules()
     if fault.verb.word == "apply-late":
-        faults.operations.ports.drain()  # so the write is applied when the fault has ended
+        faults.operations.gateways.drain()  # so the write is applied when the fault has ended
     yield from faults.publish_client_rules()
     fault.stands = True
 

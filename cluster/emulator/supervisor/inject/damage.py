@@ -81,7 +81,7 @@ def _strike(operations: Operations, fault: Running) -> Operation:
                 f"{fault.names(node)} has stored nothing yet; try again later"
             )
     is_emptied = kind == "wipe" and "files" not in fault.given
-    yield from operations.on_each("stop", fault.nodes)
+    yield from operations.stop_each(fault.nodes)
     sources = directories[::-1] if kind == "swap" else directories
     for directory, source in zip(directories, sources, strict=True):
         if is_emptied:
@@ -89,9 +89,9 @@ def _strike(operations: Operations, fault: Running) -> Operation:
         else:
             yield from in_thread(_copy, source, _beside(directory, ".copy"))
     if kind == "rollback":
-        yield from operations.on_each("start", fault.nodes)
+        yield from operations.on_each(operations.start, fault.nodes)
         yield from fault.pause(ROLLBACK_S)
-        yield from operations.on_each("stop", fault.nodes)
+        yield from operations.stop_each(fault.nodes)
     for node, directory in zip(fault.nodes, directories, strict=True):
         copy, draws = _beside(directory, ".copy"), Stream(fault.seed, directory.name)
         if node in own and ("files" in fault.given or kind not in _WHOLE):
@@ -155,7 +155,7 @@ def _try_start(operations: Operations, fault: Running, node: int) -> Operation:
         reason, *output = str(error).splitlines()
         advice = f"; see: raftdeck logs {fault.names(node)}" if output else ""
         fault.notes.append(f"refused: {reason}{advice}")
-        yield from operations.on_each("kill", [node])  # it may hang instead of ending
+        yield from operations.on_each(operations.kill, [node])  # it may hang instead of ending
         return
     _retire_intact(operations.spec.node_dir(node))
     fault.unnoticed = True

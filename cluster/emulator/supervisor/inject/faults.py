@@ -13,18 +13,18 @@ import random
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from cluster.common.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.emulator.faults.fault import DATA_OUTSIDE, ActiveFault
-from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
+from cluster.emulator.faults.options import Options
+from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.names import load_code
-from cluster.emulator.status.faults import HOLD, FaultTruth
-from cluster.emulator.supervisor.arguments import ActionRequest
+from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.operations import Operation, Operations, together
 from cluster.external.proxy.client_rules import ClientRule, Tally
@@ -49,6 +49,10 @@ _LAST_BEGIN_S: Final = 3.0
 """Of that time, a command that begins or proves such a fault may use this much."""
 
 
+type ProcedureChoice = Callable[[Action, Faults], Procedure]
+"""The type of `procedures.procedure_of`. That module imports this one, so callers pass the function."""
+
+
 @dataclass(slots=True)
 class Running(ActiveFault):
     """A fault, and how far its procedure is."""
@@ -65,6 +69,8 @@ class Running(ActiveFault):
     """The scenario's step that asked for the fault. It also accounts for what the fault does later."""
     cut_off_s: float = field(default=math.inf, kw_only=True)
     """When the cluster goes down: the time (monotonic) from which a declared fault only runs its end."""
+    procedure_of: ProcedureChoice = field(kw_only=True)
+    """For the faults that this one injects in turn, as `client before` does."""
 
     def read_tally(self) -> None:
         """Take the strikes that the gateways have counted."""
@@ -116,24 +122,29 @@ class Injector:
 
     def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
         """Send the rules of all faults of clients to those who apply them."""
-        self._operations.ports.share(list(rules))
+        self._operations.gateways.share(list(rules))
 
     def settle_client_rules(self) -> Operation:
         """Wait until these rules are applied. Return a note for each who is late."""
-        return (yield from self._operations.ports.settle())
+        return (yield from self._operations.gateways.settle())
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A verb with its chosen nodes and its checked options."""
+
+    verb: Action
+    nodes: tuple[int, ...]
+    options: Options = field(default_factory=dict)
+    seed: int | None = None
+    step: str = ""
+    """The step of a scenario that has asked for it."""
 
 
 class Faults:
     """All faults of one supervisor. Main thread."""
 
-    def __init__(
-        self,
-        operations: Operations,
-        members: Members,
-        run_dir: Path,
-        procedures: Mapping[str, Procedure],
-    ) -> None:
-        """`procedures` has the procedure of each verb, by its name or by its group. The kind may have others."""
+    def __init__(self, operations: Operations, members: Members, run_dir: Path) -> None:
         self.operations = operations
         self.members = members
         self.run_dir = run_dir
@@ -141,7 +152,6 @@ class Faults:
         """The nodes whose own files are losing their power just now."""
         self.lasting: set[tuple[int, str]] = set()
         """The declared faults without an end that were proved, as node and name."""
-        self._procedures = procedures
         self._running: dict[int, tuple[Running, Operation]] = {}
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
@@ -149,9 +159,11 @@ class Faults:
         self._rules: list[Rule] = []
         self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
         operations.observer.faults = self.standing
-        if operations.spec.hold:  # its first step writes the rules, before any node starts
-            hold = ACTIONS_BY_NAME[HOLD]
-            self._begin(hold, tuple(operations.processes), ActionRequest(hold.name, "all"))
+
+    @property
+    def procedures_of_kind(self) -> Mapping[str, Procedure]:
+        """The procedures that the kind of node adds or replaces, by the name of a verb or of its group."""
+        return self._injector.procedures
 
     def standing(self) -> tuple[FaultTruth, ...]:
         """Return the faults that have not ended."""
@@ -174,42 +186,40 @@ class Faults:
         faults = (fault for fault, _ in self._running.values())
         return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
 
-    def carry_out(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
-        """Begin a fault and wait until it stands, or heal. Return lines for the user, and its number."""
-        if verb.ends_faults:
-            return (yield from self._heal(verb, nodes)), 0
+    def inject(self, injection: Injection, procedure_of: ProcedureChoice) -> Operation:
+        """Begin a fault and wait until it is in effect. Return lines for the user, and its number."""
         if len(self._running) >= STANDING_MAX:
             raise OperationFailedError(
                 f"{STANDING_MAX} faults are already active; end them: raftdeck node heal all",
             )
-        fault = self._begin(verb, nodes, request)
+        fault = self.begin(injection, procedure_of)
         while not fault.stands and fault.ended_unix_ms is None:
             yield
         if fault.error is not None:
             raise fault.error
-        if verb.group == "client" and fault.ended_unix_ms is not None:
+        if fault.verb.group == "client" and fault.ended_unix_ms is not None:
             return [self._truth(fault).proof], fault.number
         return list(fault.notes), fault.number
 
-    def _begin(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Running:
+    def begin(self, injection: Injection, procedure_of: ProcedureChoice) -> Running:
+        """Begin a fault, and run the first step of its procedure."""
         self._number += 1
-        seed = random.SystemRandom().randrange(1 << 32) if request.seed is None else request.seed
-        now = time.monotonic_ns()
-        names = self.operations.spec.names
-        verb = replace(verb, counts=self._injector.counts(verb))
+        seed = injection.seed
+        if seed is None:
+            seed = random.SystemRandom().randrange(1 << 32)
         fault = Running(
             self._number,
-            verb,
-            nodes,
-            request.options,
+            replace(injection.verb, counts=self._injector.counts(injection.verb)),
+            injection.nodes,
+            injection.options,
             seed,
-            now,
+            time.monotonic_ns(),
             cluster_time.unix_ms(),
-            names=names,
-            step=request.step,
+            names=self.operations.spec.names,
+            step=injection.step,
+            procedure_of=procedure_of,
         )
-        tables = self._injector.procedures, self._procedures
-        procedure = next(x[key] for key in (verb.name, verb.group) for x in tables if key in x)
+        procedure = procedure_of(fault.verb, self)
         self._running[fault.number] = fault, procedure(self, fault)
         self._step(fault.number)
         return fault
@@ -275,7 +285,7 @@ class Faults:
         if fault.stands or fault.strikes:
             self._ended.append(self._truth(fault))
 
-    def _heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation:
+    def heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation:
         """End the faults that name one of the nodes. `node heal` ends those of every group."""
         is_all = set(nodes) == set(self.operations.processes)
         ending = [
@@ -287,12 +297,12 @@ class Faults:
         ]
         return (yield from self._end(ending)) or [f"nothing to {verb.word}"]
 
-    def end(self, number: int | None) -> Operation:
+    def end(self, number: int) -> Generator[None, None, str]:
         """End one fault, and leave all others. Return a line with its proof."""
-        if number is None or number not in self._running:
+        if number not in self._running:
             raise OperationFailedError(f"fault {number} is not active; see: raftdeck faults --all")
         (proof,) = yield from self._end([self._running[number][0]])
-        return {"proof": proof}
+        return str(proof)
 
     def _end(self, ending: list[Running]) -> Operation:
         for fault in ending:

@@ -11,9 +11,8 @@ from typing import Final
 from cluster.common.exits import OperationFailedError
 from cluster.emulator.faults.options import Options
 from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, QUIET_MS, Action
-from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.inject.api_faults import compact_now
-from cluster.emulator.supervisor.inject.faults import Faults, Running
+from cluster.emulator.supervisor.inject.faults import Faults, Injection, Running
 from cluster.emulator.supervisor.operations import Operation
 from cluster.external.proxy.client_rules import HELD_ONE_ENDED, OVERTAKEN, Tally
 from node.faults.fields import FOR_MS_MAX
@@ -79,8 +78,9 @@ def _passed_on(fault: Running, option: str) -> Options:
 def _run(
     faults: Faults, fault: Running, verb: Action, nodes: tuple[int, ...], options: Options
 ) -> Operation:
-    request = ActionRequest(verb.name, "", fault.seed, fault.step, options)
-    return faults.carry_out(verb, nodes, request)
+    """Inject the fault that happens while a request is held."""
+    injection = Injection(verb, nodes, options, fault.seed, fault.step)
+    return faults.inject(injection, fault.procedure_of)
 
 
 def _is_of_etcd(fault: Running) -> bool:
@@ -121,8 +121,8 @@ def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
     yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": for_ms})
     if fault.option("brief") and not _is_of_etcd(fault):
         # The broker must know that it is cut off before it is fenced, or it would learn of its successor.
-        operations.ports.see((yield from operations.fresh_frame()))
-        yield from operations.ports.settle()
+        operations.gateways.see((yield from operations.fresh_frame()))
+        yield from operations.gateways.settle()
         operations.observer.controller.expire_sessions(time.monotonic())
 
 

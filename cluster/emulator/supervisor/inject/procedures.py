@@ -20,13 +20,13 @@ from cluster.common.exits import (
     UsageError,
 )
 from cluster.emulator.faults.guests import check_watchable
-from cluster.emulator.faults.table import POWER_CUTS
+from cluster.emulator.faults.table import POWER_CUTS, Action
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import CutTruth
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.processes import NodeProcess
 from cluster.emulator.supervisor.inject.by_hand import pass_on, step
-from cluster.emulator.supervisor.inject.client_faults import at_the_ports
+from cluster.emulator.supervisor.inject.client_faults import at_the_gateways
 from cluster.emulator.supervisor.inject.damage import damage_files, flip_own_files, in_thread
 from cluster.emulator.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.emulator.supervisor.inject.own_files import (
@@ -64,50 +64,81 @@ def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
 # --- processes --------------------------------------------------------------------------
 
 
-def _once(faults: Faults, fault: Running) -> Operation:
-    """Run a verb that needs no repair."""
-    operations = faults.operations
-    if change := faults.members.verbs.get(fault.verb.name):
-        told = yield from together([change(x) for x in fault.nodes if x in operations.processes])
-    else:
-        told = yield from operations.on_each(fault.verb.name, fault.nodes)
-    fault.notes += filter(None, told)
+def _once(fault: Running, operation: Operation) -> Operation:
+    """Run an operation on the nodes of a fault, and keep its notes."""
+    notes = yield from operation
+    fault.notes += filter(None, notes)
     fault.struck(len(fault.nodes))
 
 
-def _down(faults: Faults, fault: Running) -> Operation:
-    """End processes, and start them when the fault is over."""
+def _kill(faults: Faults, fault: Running) -> Operation:
+    operations = faults.operations
     lives = faults.lives(fault)
-    if fault.verb.group == "disk":
-        args = _disk_request(faults, fault)
-        living = {n: life for n, life in lives.items() if faults.operations.processes[n].alive}
-        fault.notes += yield from together([_cut(faults, fault, n, args) for n in lives])
-        fault.struck(len(lives))
-        lives = living or lives  # `all --for` must not end the kill of another fault
-    else:
-        yield from _once(faults, fault)
+    yield from _once(fault, operations.on_each(operations.kill, fault.nodes))
+    yield from _start_when_over(faults, fault, lives)
+
+
+def _stop(faults: Faults, fault: Running) -> Operation:
+    lives = faults.lives(fault)
+    yield from _once(fault, faults.operations.stop_each(fault.nodes))
+    yield from _start_when_over(faults, fault, lives)
+
+
+def _cut_power(faults: Faults, fault: Running) -> Operation:
+    lives = faults.lives(fault)
+    args = _disk_request(faults, fault)
+    living = {node: life for node, life in lives.items() if faults.operations.processes[node].alive}
+    fault.notes += yield from together([_cut(faults, fault, node, args) for node in lives])
+    fault.struck(len(lives))
+    # `all --for` must not end the kill of another fault.
+    yield from _start_when_over(faults, fault, living or lives)
+
+
+def _start_when_over(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
+    """Keep nodes down until the fault is over, or until something else has started them all."""
     fault.last_from(time.monotonic_ns())
     yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
     yield from faults.revive(fault, lives)
 
 
+def _restart(faults: Faults, fault: Running) -> Operation:
+    return _once(fault, faults.operations.restart_each(fault.nodes))
+
+
+def _lead(faults: Faults, fault: Running) -> Operation:
+    return _once(fault, faults.operations.on_each(faults.operations.lead, fault.nodes))
+
+
+def _remove(faults: Faults, fault: Running) -> Operation:
+    return _once(fault, faults.operations.on_each(faults.members.leave, fault.nodes))
+
+
+def _replace(faults: Faults, fault: Running) -> Operation:
+    return _once(fault, faults.operations.on_each(faults.members.replace, fault.nodes))
+
+
+def _promote(faults: Faults, fault: Running) -> Operation:
+    return _once(fault, faults.operations.on_each(faults.members.promote, fault.nodes))
+
+
 def _pause(faults: Faults, fault: Running) -> Operation:
+    operations = faults.operations
     frozen = _processes(faults, fault)
 
     def none_is_frozen() -> bool:
-        frozen[:] = [each for each in frozen if each.state is ProcessState.FROZEN]
+        frozen[:] = [process for process in frozen if process.state is ProcessState.FROZEN]
         return not frozen
 
     try:
-        yield from _once(faults, fault)
+        yield from _once(fault, operations.on_each(operations.pause, fault.nodes))
     except CommandError:
         if none_is_frozen():  # otherwise one has ended meanwhile, and the others must be thawed
-            for each in _processes(faults, fault):
-                each.thaw()  # the signal may still be pending
+            for process in _processes(faults, fault):
+                process.thaw()  # the signal may still be pending
             raise
     yield from fault.hold(none_is_frozen)
     if not none_is_frozen():
-        yield from faults.operations.on_each("resume", [each.node for each in frozen])
+        yield from operations.on_each(operations.resume, [process.node for process in frozen])
 
 
 def _throttle(faults: Faults, fault: Running) -> Operation:
@@ -125,8 +156,10 @@ def _throttle(faults: Faults, fault: Running) -> Operation:
 def _crashloop(faults: Faults, fault: Running) -> Operation:
     draws = Stream(fault.seed, "crashloop")
     while not fault.is_over:
-        lives = {each.node: each.starts for each in _processes(faults, fault) if each.alive}
-        yield from faults.operations.on_each("kill", list(lives))
+        lives = {
+            process.node: process.starts for process in _processes(faults, fault) if process.alive
+        }
+        yield from faults.operations.on_each(faults.operations.kill, list(lives))
         fault.struck(len(lives))
         fault.stands = True
         yield from faults.revive(fault, lives)
@@ -137,25 +170,26 @@ def _shortage(faults: Faults, fault: Running) -> Operation:
     """Let the kernel refuse all further descriptors, or all further memory."""
     kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
     lives, processes = faults.lives(fault), _processes(faults, fault)
-    said = {each: each.log.last_lines(LAST_LINES) for each in processes}
-    for each in processes:
-        each.limit(
-            kind, fault.number, 16
-        )  # `poll` needs a limit above the number that it waits for
+    said = {process: process.log.last_lines(LAST_LINES) for process in processes}
+    for process in processes:
+        # `poll` needs a limit above the number of descriptors that it waits for.
+        process.limit(kind, fault.number, 16)
     for _ in fault.hold(lambda: not lives.items() & faults.lives(fault).items()):
         yield
-        for each in [each for each in said if each.starts == lives[each.node]]:
-            lines = [line for line in each.log.last_lines(LAST_LINES) if line not in said[each]]
+        for process in [process for process in said if process.starts == lives[process.node]]:
+            lines = [
+                line for line in process.log.last_lines(LAST_LINES) if line not in said[process]
+            ]
             found = [line for line in lines if any(word in line for word in _SHORTAGES)]
-            if found or each.state is ProcessState.CRASHED:
-                del said[each]
+            if found or process.state is ProcessState.CRASHED:
+                del said[process]
                 fault.struck()
                 fault.notes.append(
-                    f"{fault.names(each.node)}: {found[-1] if found else each.exited}"
+                    f"{fault.names(process.node)}: {found[-1] if found else process.exited}"
                 )
-    for each in processes:
-        if each.lives(lives[each.node]):
-            each.limit(kind, fault.number, None)
+    for process in processes:
+        if process.lives(lives[process.node]):
+            process.limit(kind, fault.number, None)
     yield from _revive_crashed(faults, fault, lives)
 
 
@@ -240,17 +274,17 @@ def _disk(faults: Faults, fault: Running) -> Operation:
     def is_gone() -> bool:
         # A node that the fault has ended could not report that, but its output says it.
         # The end of another fault may already have started it again.
-        for each in [each for each in living if not each.lives(lives[each.node])]:
-            living.remove(each)
-            lines = each.log.last_lines(LAST_LINES)
+        for process in [process for process in living if not process.lives(lives[process.node])]:
+            living.remove(process)
+            lines = process.log.last_lines(LAST_LINES)
             if any(line.endswith(f"(fault {fault.number})") for line in lines):
                 fault.struck(not any(fault.strikes.values()))
-                how = f" with {each.exited}" if each.exited else ""
-                fault.notes.append(f"{fault.names(each.node)} ended{how}")
-                if fault.given.get("effect") == "powercut" and each.alive:
+                how = f" with {process.exited}" if process.exited else ""
+                fault.notes.append(f"{fault.names(process.node)} ended{how}")
+                if fault.given.get("effect") == "powercut" and process.alive:
                     fault.notes.append("it was started again before its power could be cut")
                 elif fault.given.get("effect") == "powercut":
-                    uncut.append(each.node)
+                    uncut.append(process.node)
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart
 
@@ -269,7 +303,7 @@ def _disk(faults: Faults, fault: Running) -> Operation:
 
     def heal() -> Operation:
         request = {"kind": "heal", "number": fault.number}
-        return together([operations.tell(each.node, "fault", request) for each in living])
+        return together([operations.tell(process.node, "fault", request) for process in living])
 
     def cut_power() -> Operation:
         while uncut:
@@ -277,7 +311,7 @@ def _disk(faults: Faults, fault: Running) -> Operation:
             fault.notes.append((yield from _cut(faults, fault, uncut.pop(), cut)))
 
     try:
-        yield from together([inject(each) for each in living if not is_set])
+        yield from together([inject(process) for process in living if not is_set])
     except CommandError:
         yield from heal()  # a refused fault must not stand on the nodes that took it
         raise
@@ -389,25 +423,58 @@ def announced(procedure: Procedure) -> Procedure:
     return lambda faults, fault: faults.announced(fault, procedure(faults, fault))
 
 
-PROCEDURES: Final[Mapping[str, Procedure]] = {
-    "node": _once,
-    "kill": _down,
-    "stop": _down,
-    "pause": _pause,
-    "throttle": announced(_throttle),
-    "crashloop": announced(_crashloop),
-    "descriptors": announced(_shortage),
-    "memory": announced(_shortage),
-    "net-deliver": pass_on,
-    "net-drop": pass_on,
-    "net-copy": pass_on,
-    "net-step": step,
-    "net": _rules,
-    "clock": _rules,
-    "disk": _disk,
-    "disk-flip": _flip,
-    **dict.fromkeys(POWER_CUTS, _down),
-    "file": announced(damage_files),
-    "client": at_the_ports,
-}
-"""By the name of a verb, or by its group if the name is not here. A kind adds its own in its `Injector`."""
+def procedure_of(verb: Action, faults: Faults) -> Procedure:
+    """Return the procedure that injects a fault. The kind of node may have its own for a verb or a group."""
+    if verb.name in faults.procedures_of_kind:
+        return faults.procedures_of_kind[verb.name]
+    match verb.name:
+        case "kill":
+            return _kill
+        case "stop":
+            return _stop
+        case "restart":
+            return _restart
+        case "pause":
+            return _pause
+        case "lead":
+            return _lead
+        case "remove":
+            return _remove
+        case "replace":
+            return _replace
+        case "promote":
+            return _promote
+        case "throttle":
+            return announced(_throttle)
+        case "crashloop":
+            return announced(_crashloop)
+        case "descriptors" | "memory":
+            return announced(_shortage)
+        case _:
+            return _procedure_outside_processes(verb, faults)
+
+
+def _procedure_outside_processes(verb: Action, faults: Faults) -> Procedure:
+    """Return the procedure for a fault of links, clocks, disks, files or clients."""
+    match verb.name:
+        case "net-deliver" | "net-drop" | "net-copy":
+            return pass_on
+        case "net-step":
+            return step
+        case "disk-flip":
+            return _flip
+        case name if name in POWER_CUTS:
+            return _cut_power
+    if verb.group in faults.procedures_of_kind:
+        return faults.procedures_of_kind[verb.group]
+    match verb.group:
+        case "net" | "clock":
+            return _rules
+        case "disk":
+            return _disk
+        case "file":
+            return announced(damage_files)
+        case "client":
+            return at_the_gateways
+        case "node":
+            raise UnsupportedFaultError(f"{verb.command}: this kind of node cannot do that")

@@ -22,8 +22,8 @@ from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.emulator.status.raft_messages import describe as describe_raft
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.arguments import integer
 from cluster.emulator.supervisor.children.processes import NodeProcess
+from cluster.emulator.supervisor.protocol import GetMessages, MessagePage
 from node.system import cluster_time
 from node.tracing.messages import Report, thinned
 from wal.common.quantities import MS, SECOND
@@ -159,15 +159,15 @@ class MessageCollector:
         self.log.match(later_us + 1)
         self.log.expire(later_us)
 
-    def serve(self, args: Mapping[str, Any]) -> Generator[None, None, dict[str, Any]]:
+    def serve(self, request: GetMessages) -> Generator[None, None, MessagePage]:
         """Return the records that changed after the version `since`, and extend the lease to `watch_ms`.
 
         With `fresh`, every running node reports first, and has then heard of the lease.
         """
-        since, watch_ms = integer(args, "since", 0) or 0, integer(args, "watch_ms", 0) or 0
+        watch_ms = request.watch_ms
         if not 0 <= watch_ms <= LEASE_MS_MAX:
             raise UsageError(f"messages can be watched for 0 to {LEASE_MS_MAX // 1000} s at a time")
-        now, asked_us, is_fresh = time.monotonic_ns(), self._now_us(), bool(args.get("fresh"))
+        now, asked_us, is_fresh = time.monotonic_ns(), self._now_us(), request.fresh
         if is_fresh or (watch_ms and self._lease_ns < now + RENEW_NS):
             self._told.clear()
             self._step_ns = 0
@@ -176,9 +176,9 @@ class MessageCollector:
         while is_fresh and time.monotonic_ns() < now + FRESH_NS and self._awaits(asked_us):
             yield
         self.log.match(self._now_us())
-        records, version = self.log.since(since)
+        records, version = self.log.since(request.since)
         more = version < self.log.version
-        return {"records": msgspec.to_builtins(records), "version": version, "more": more}
+        return MessagePage(records, version, more)
 
     def _awaits(self, since_us: int) -> bool:
         reported = self.log.reported_us

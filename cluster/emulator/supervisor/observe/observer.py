@@ -17,7 +17,6 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.common.exits import UsageError
 from cluster.common.text.plurals import counted
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.device_watch import DeviceWatch
@@ -138,12 +137,9 @@ class Observer:
         self._parting.pop(node, None)
         del self._history[node], self._views[node], self._states[node]
 
-    def note_clients(self, figures: object) -> None:
-        """Take a report of a test's clients. Raises `UsageError`."""
-        try:
-            self._clients = time.monotonic(), msgspec.convert(figures, ClientFigures)
-        except msgspec.ValidationError as error:
-            raise UsageError(f"clients: {error}") from None
+    def note_clients(self, figures: ClientFigures) -> None:
+        """Take a report of a test's clients."""
+        self._clients = time.monotonic(), figures
 
     def groups_of(self, node: int) -> tuple[GroupSnapshot, ...]:
         """Return the groups of a running node by its newest status; none if it does not answer."""

@@ -62,7 +62,7 @@ class Proxies(Injector):
     def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
         """See `Injector`."""
         with contextlib.suppress(FileNotFoundError):  # the run directory was removed
-            write_client_rules(self._operations.ports.run_dir, list(rules))
+            write_client_rules(self._operations.gateways.run_dir, list(rules))
 
     @override
     def settle_client_rules(self) -> Operation:

@@ -47,12 +47,11 @@ def test_the_command_line_reads_an_example_as_a_scenario_does(action):
     assert (action, read["selector"], options) == fault_parts(action.example.split(" --seed")[0])
 
 
-@pytest.mark.parametrize("words", ["n2 wal.sync.before kill", "wal.sync.before kill n2"])
-def test_disk_at_takes_the_selector_first_or_last(words, monkeypatch):
+def test_disk_at_takes_the_selector_first(monkeypatch):
     cluster = Mock()
     cluster.act.return_value = ActionResult("disk-at", "n2", (2,), {"n2": "running"})
     monkeypatch.setattr("dashboard.cli.inject.nodes.attach", lambda _: cluster)
-    disk.commands["at"].main(words.split(), standalone_mode=False)
+    disk.commands["at"].main(["n2", "wal.sync.before", "kill"], standalone_mode=False)
     options = {"point": "wal.sync.before", "effect": "kill"}
     cluster.act.assert_called_once_with("disk-at", "n2", seed=None, **options)
 

@@ -8,12 +8,19 @@ import pytest
 from cluster.common.exits import OperationFailedError, UnavailableError, UnfitEnvironmentError
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor import tuning
+from cluster.emulator.supervisor.protocol import Tune
+from cluster.emulator.supervisor.rolling import RollingRestarts
 
 
 @pytest.fixture(autouse=True)
 def _sleep_one_turn(monkeypatch):
     """The tests give the tuning a clock of their own."""
     monkeypatch.setattr(tuning, "sleep", lambda seconds: repeat(None, int(seconds > 0)))
+
+
+def tuning_of(operations, members, run_dir):
+    dispatcher = Mock(operations=operations)
+    return tuning.Tuning(dispatcher, members, run_dir, Mock(), RollingRestarts(dispatcher, members))
 
 
 @pytest.mark.parametrize(
@@ -28,8 +35,8 @@ def test_a_refusal_is_told_apart_from_silence(tmp_path, monkeypatch, answer, kin
     operations = Mock(spec=["observer", "events"], processes={1: Mock()})
     operations.spec, operations.asked = ClusterSpec("one", tmp_path, 1), Mock(side_effect=answer)
     (members := Mock(wanted=[1])).spec = operations.spec
-    knobs = tuning.Tuning(Mock(operations=operations), members, tmp_path, Mock())
-    next(change := knobs.tune({"options": {"sync_ms": 1}}))
+    knobs = tuning_of(operations, members, tmp_path)
+    next(change := knobs.tune(Tune({"sync_ms": 1})))
     knobs.step()
     clock.monotonic = lambda: tuning.DELIVERY_TIMEOUT_S + 1
     with pytest.raises(kind, match=text):
@@ -49,8 +56,8 @@ def restart_with(tmp_path, frames):
     operations.fresh_frame = fresh_frame
     members = Mock(wanted=[1, 2, 3], until_settled=lambda _: repeat(None))
     members.spec = operations.spec
-    knobs = tuning.Tuning(Mock(operations=operations), members, tmp_path, Mock())
-    return knobs.tune({"options": {"power_loss": True}, "restart": True}), operations
+    knobs = tuning_of(operations, members, tmp_path)
+    return knobs.tune(Tune({"power_loss": True}, restart=True)), operations
 
 
 def test_a_rolling_restart_waits_for_followers_that_have_not_heard_the_new_leader_yet(

@@ -49,8 +49,8 @@ def test_no_step_of_the_heartbeat_changes_the_default_timeouts():
 def test_a_sweep_repeats_a_change_of_timers_that_busy_nodes_have_not_answered():
     asked = []
 
-    def apply(args):
-        asked.append(args["options"])
+    def apply(request):
+        asked.append(request.options)
         if len(asked) == 1:
             raise UnavailableError("no answer from n1")
         yield

@@ -3,12 +3,21 @@
 import time
 from unittest.mock import Mock
 
-from cluster.emulator.supervisor.main import LOOK_NS_WATCHED, Supervisor
+from cluster.emulator.supervisor.frame_schedule import POLL_NS_WATCHED, FrameSchedule
+from cluster.emulator.supervisor.main import Supervisor
 
 
 def test_the_cpu_time_of_the_start_is_no_cost_of_the_first_frame(monkeypatch):
-    supervisor = Mock(_processes={}, _spent_s=0.0, _messages=Mock(is_watched=False))
-    supervisor._turn = lambda: Supervisor._ask(supervisor) or True
+    observer = Mock()
+    schedule = FrameSchedule(
+        groups=1,
+        processes={},
+        observer=observer,
+        publisher=Mock(),
+        messages=Mock(is_watched=False),
+        gateways=Mock(),
+    )
+    supervisor = Mock(_schedule=schedule, _turn=lambda: schedule.poll() or True)
     monkeypatch.setattr(time, "thread_time", lambda: 1.0)  # a second of imports
     Supervisor.run(supervisor)
-    supervisor._observer.poll_status.assert_called_once_with(LOOK_NS_WATCHED)
+    observer.poll_status.assert_called_once_with(POLL_NS_WATCHED)

@@ -18,6 +18,6 @@ def test_heal_names_a_fault_that_does_not_end_before_its_caller_gives_up(monkeyp
     operations = SimpleNamespace(processes=[1], spec=SimpleNamespace(start_timeout_ms=180_000))
     owner = SimpleNamespace(operations=operations, _running={1: (churn, None)})
     owner._end = partial(faults.Faults._end, owner)
-    healing = faults.Faults._heal(owner, ACTIONS_BY_NAME["heal"], (1,))
+    healing = faults.Faults.heal(owner, ACTIONS_BY_NAME["heal"], (1,))
     with pytest.raises(OperationFailedError, match="node churn has not ended"):
         list(itertools.islice(healing, int(ACT_TIMEOUT_S) - 1))

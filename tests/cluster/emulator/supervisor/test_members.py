@@ -16,6 +16,7 @@ from cluster.emulator.status.nodes import NodeFrame, ProcessTruth
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.voters import groups_with
 from cluster.emulator.supervisor.inject.faults import Running
+from cluster.emulator.supervisor.inject.procedures import procedure_of
 from cluster.emulator.supervisor.log_guard import check_logs, danger_to
 from cluster.emulator.supervisor.members import Members
 from node.dlog.status import DlogSnapshot, NodeSet
@@ -140,7 +141,16 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     members = Members(spec, operations, None, None)
     changes = []
     members._change = lambda new, leaving, step="": changes.append((new.nodes, leaving)) or (6,)
-    fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
+    fault = Running(
+        1,
+        ACTIONS_BY_NAME["churn"],
+        (1, 4, 5),
+        given,
+        0,
+        time.monotonic_ns(),
+        0,
+        procedure_of=procedure_of,
+    )
     faults = SimpleNamespace(
         members=members, operations=operations, announced=lambda _, procedure: procedure
     )

@@ -13,14 +13,15 @@ from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.control import AdminConnection, Control
+from cluster.emulator.supervisor.protocol import Act, GetFaults, GetFrame
 from dashboard.screen.runner import LiveRunner
 from dashboard.screen.undo import Done
 from tests.support.waiting import until
 from wal import SyncPolicy
 from wal.faults.faults import FAULTS_MAX
 
-KILL = {"action": "kill", "selector": "n1"}
+KILL = Act("kill", "n1")
 WAIT_S = 60
 
 
@@ -45,8 +46,8 @@ def frozen(pid):
 def has_done_nothing(control):
     """A fresh frame takes as many turns as a kill needs to begin."""
     for _ in range(3):
-        control.request("frame", {"fresh": True})
-    return not control.request("faults")
+        control.request(GetFrame(fresh=True))
+    return not control.request(GetFaults())
 
 
 @pytest.mark.long(3)
@@ -54,13 +55,13 @@ def has_done_nothing(control):
 def test_a_refused_kill_does_not_strike_the_next_cluster_but_a_new_one_does(home):
     with running(home) as first:
         control = Control(first.run_dir)
-        control.request("hello")
+        control.greet()
     with control:
         with pytest.raises(NoClusterError):
-            control.request("act", KILL)
+            control.request(KILL)
         with running(home, "other") as second:
             assert has_done_nothing(control)
-            control.request("act", KILL)
+            control.request(KILL)
             assert second.frame().node(1).process.state is ProcessState.KILLED
 
 
@@ -68,16 +69,16 @@ def test_a_refused_kill_does_not_strike_the_next_cluster_but_a_new_one_does(home
 @pytest.mark.process
 def test_a_supervisor_refuses_what_has_timed_out_or_is_meant_for_another(home):
     with running(home) as cluster, Control(cluster.run_dir) as control:
-        control.request("hello")
+        control.greet()
         with frozen(cluster.supervisor_pid), pytest.raises(UnfitEnvironmentError, match="in time"):
-            control.request("act", KILL, timeout_s=0.2)
+            control.request(KILL, timeout_s=0.2)
         assert has_done_nothing(control)
         with pytest.MonkeyPatch.context() as patch:  # as if it had restarted after the look
             patch.setattr(
                 "cluster.emulator.supervisor.control.supervisor_of", lambda _: os.getpid()
             )
             with pytest.raises(NoClusterError, match="nothing was done"):
-                control.request("act", KILL)
+                control.request(KILL)
         assert has_done_nothing(control)
 
 
@@ -96,7 +97,7 @@ def test_a_disk_fault_that_one_node_refuses_stands_on_no_node(home):
 @pytest.mark.long(3, core=True)
 @pytest.mark.process
 def test_a_node_refuses_a_request_that_it_reads_after_its_timeout(home):
-    with running(home) as cluster, Control(cluster.run_dir, 1) as node:
+    with running(home) as cluster, AdminConnection(cluster.run_dir, 1) as node:
         with pytest.raises(CommandError):
             node.request("fault", {"kind": "stall", "until_ns": time.monotonic_ns()})
         later = time.monotonic_ns() + WAIT_S * 10**9

@@ -77,4 +77,4 @@ def test_a_rolling_restart_fails_no_operation_and_needs_no_election_timeout(tmp_
 def test_a_refusal_names_the_dead_leader_and_not_the_nodes_that_elect_its_successor():
     frame = frame_of(node_frame(1, leader=0), node_frame(2, leader=0), node_frame(3, "killed"))
     with pytest.raises(UnavailableError, match=r"first start or heal n3$"):
-        check_restart(frame, ["engine"], {})
+        check_restart(frame, ["engine"], is_confirmed=False)

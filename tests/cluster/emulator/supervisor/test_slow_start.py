@@ -32,8 +32,10 @@ def test_a_start_gives_up_after_a_time_that_grows_with_the_data(
     monkeypatch.setattr(operations, "time", SimpleNamespace(monotonic=clock.__next__))
     process = SimpleNamespace(alive=True, log=SimpleNamespace(path="node.log"))
     silent = SimpleNamespace(answered_since=lambda *_: False, poll=lambda _: None)
-    ports = SimpleNamespace(run_dir=tmp_path)
-    owner = operations.Operations(spec_with(tmp_path, gibibytes), {1: process}, silent, None, ports)
+    gateways = SimpleNamespace(run_dir=tmp_path)
+    owner = operations.Operations(
+        spec_with(tmp_path, gibibytes), {1: process}, silent, None, gateways
+    )
     with pytest.raises(
         UnfitEnvironmentError, match=f"n1 runs but does not answer after {seconds} s"
     ):

@@ -12,7 +12,12 @@ import zmq
 
 from cluster.common.exits import CommandError
 from cluster.common.files.paths import control_path, frames_path
-from cluster.emulator.supervisor.control import FRAME_AGE_S_MAX, FRAME_STAMP, Control, FrameStream
+from cluster.emulator.supervisor.control import (
+    FRAME_AGE_S_MAX,
+    FRAME_STAMP,
+    AdminConnection,
+    FrameStream,
+)
 from node.transport.sockets import has_room
 from tests.support.handshakes import fail_next_handshake
 from tests.support.waiting import until
@@ -76,7 +81,7 @@ def test_a_stream_subscribes_again_after_a_failed_handshake(run_dir, healthy_fra
 
 
 def test_the_request_after_a_failed_handshake_fails_and_the_next_one_arrives(run_dir):
-    with Control(run_dir) as control:
+    with AdminConnection(run_dir) as control:
         fail_next_handshake(control_path(run_dir))
         with listener(zmq.ROUTER, control_path(run_dir)) as socket:
 
@@ -90,7 +95,7 @@ def test_the_request_after_a_failed_handshake_fails_and_the_next_one_arrives(run
 
 @pytest.mark.timeout(60)
 def test_a_request_times_out_if_the_handshake_fails_just_before_it_is_sent(run_dir, monkeypatch):
-    with Control(run_dir) as control:
+    with AdminConnection(run_dir) as control:
         fail_next_handshake(control_path(run_dir))
         until(lambda: not has_room(control._socket))
         had_room = iter([True])

@@ -20,7 +20,7 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.control import AdminConnection, Control
 from node.transport.admin import decode_reply, encode_request
 from tests.support.laptop import suspended
 from tests.support.paths import PLANTED
@@ -196,7 +196,7 @@ def ask(frames: list[bytes]) -> None:
 def hello(cluster):
     """What the supervisor counts on its control socket."""
     with Control(cluster.run_dir) as control:
-        return control.request("hello")["control"]
+        return control.greet().control
 
 
 DEEP_LIST = b"\x91" * 1_010 + b"\xc0"
@@ -216,8 +216,8 @@ def test_an_argument_too_deep_to_be_written_down_is_refused(cluster, request_):
     before = hello(cluster)
     ask([request_])
     after = hello(cluster)
-    assert after["refused"] == before["refused"] + 1
-    assert after["malformed"] == before["malformed"]
+    assert after.refused == before.refused + 1
+    assert after.malformed == before.malformed
 
 
 @pytest.mark.long(1)
@@ -225,9 +225,9 @@ def test_every_frame_that_is_no_request_is_counted(cluster):
     before = hello(cluster)
     ask([b"", b"\x94", encode_request(1, "x" * 65), encode_request(2, "nothing"), b"\xc1" * 100])
     after = hello(cluster)
-    assert after["malformed"] == before["malformed"] + 4
-    assert after["refused"] == before["refused"] + 1
-    assert after["frames_in"] == before["frames_in"] + 7, "with two that said hello"
+    assert after.malformed == before.malformed + 4
+    assert after.refused == before.refused + 1
+    assert after.frames_in == before.frames_in + 7, "with two that said hello"
 
 
 # --- actions --------------------------------------------------------------------------
@@ -319,7 +319,7 @@ def test_a_slow_stop_delays_no_other_request(spec):
     with launch(deaf, deaf_node=2) as cluster, LocalCluster.attach("deck") as other:
         cluster.wait_ready()
         stop = encode_request(10_000, "act", {"action": "stop", "selector": "n2"})
-        cluster._control._socket.send(stop)
+        cluster._control._connection._socket.send(stop)
         assert cluster_is_busy(other)
         assert other.act("kill", "n3").states == {"n3": "killed"}
         still = truth(other, 2)
@@ -481,8 +481,8 @@ def test_garbage_on_the_control_socket_is_dropped(cluster):
         ("act", {"action": "kill", "selector": "n1", "seed": "x"}),
         ("act", {}),
     ):
-        with pytest.raises(CommandError) as caught:
-            cluster._control.request(verb, args)
+        with AdminConnection(cluster.run_dir) as raw, pytest.raises(CommandError) as caught:
+            raw.request(verb, args)
         assert caught.value.exit_code is Exit.USAGE
     cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 

@@ -3,11 +3,10 @@
 from functools import cached_property
 from typing import override
 
-import msgspec
-
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.protocol import ReportClients
 from cluster.testing.chaos.play.clients import Transport
 from cluster.testing.chaos.play.player import Player
 from cluster.testing.check.finding import Finding, Topic, Verdict
@@ -49,9 +48,7 @@ class ClientInspector(ServerInspector):
         """See `Inspector`. The supervisor puts the figures of the clients into its frames."""
         super().see(cluster, frame)
         if self.clients is not None:
-            self._control.request(
-                "clients", {"figures": msgspec.to_builtins(self.clients.figures())}
-            )
+            self._control.request(ReportClients(self.clients.figures()))
 
     @cached_property
     def _control(self) -> Control:

@@ -10,6 +10,7 @@ import pytest
 
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.control import Control
+from cluster.emulator.supervisor.protocol import GetFrame
 from cluster.external.maelstrom.client import GuestClient
 from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario.files import load
@@ -276,7 +277,7 @@ def test_a_late_supervisor_makes_the_verdict_unknown(tmp_path, monkeypatch):
         os.kill(pid := cluster.supervisor_pid, signal.SIGSTOP)
         try:
             with Control(cluster.run_dir) as control:
-                control.request("frame", timeout_s=0.1)
+                control.request(GetFrame(), timeout_s=0.1)
         finally:
             os.kill(pid, signal.SIGCONT)
 
