@@ -461,8 +461,10 @@ class LocalCluster:
     def _not_ready(self, ended: list[status.nodes.NodeFrame], voters: set[int]) -> CommandError:
         """Give the reason and, if only a minority is damaged, the way to go on without it."""
         if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
-            own = [one for one in self.guest_report().mistakes if one.node == ended[0].node]
-            text = "\n".join([*(one.text for one in own[:-1]), *map(str, own[-1:])])
+            own = [
+                mistake for mistake in self.guest_report().mistakes if mistake.node == ended[0].node
+            ]
+            text = "\n".join([*(mistake.text for mistake in own[:-1]), *map(str, own[-1:])])
             is_excused = code == NodeExit.CALL_REFUSED
             return InconclusiveError(text) if is_excused else OperationFailedError(text)
         error = node_error(ended[0], names=self.spec.names)

@@ -73,7 +73,7 @@ class Dispatcher:
                 frame = operations.observer.newest_frame(os.getpid())
             else:
                 frame = yield from operations.fresh_frame()
-            able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
+            able = tuple(part.node for part in frame.nodes if part.process.state in verb.applies_to)
             if verb.name == DECLARED:
                 able = tuple(node for node in able if self._may_draw(request, node))
             try:

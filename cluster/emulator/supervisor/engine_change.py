@@ -43,7 +43,8 @@ class EngineChange:
     """The wanted engine is that of `operations.spec`, and the stored one that of `members.spec`. Main thread."""
 
     def __init__(self, operations: Operations, members: Members) -> None:
-        self._operations, self._members = operations, members
+        self._operations = operations
+        self._members = members
         self._storing: Operation | None = None
         self._has_left_ledger = False
         """Whether a node that runs the ledger may have its whole history. Otherwise it is from a failed change."""
@@ -91,10 +92,12 @@ class EngineChange:
             raise CommandError(error.exit_code, f"engine: {error}; nothing was changed") from None
 
     def _snapshot(self, node: int, group: int) -> Operation:
-        asked, deadline = self._operations.asked, time.monotonic() + SNAPSHOT_TIMEOUT_S
+        asked = self._operations.asked
+        deadline = time.monotonic() + SNAPSHOT_TIMEOUT_S
         name = self._operations.spec.names(node)
         answer = yield from asked(node, "snapshot", {"group": group, "again": True})
-        index, failed = answer["applied"], answer["failed"]
+        index = answer["applied"]
+        failed = answer["failed"]
         while answer["snapshot"] < index:
             yield from sleep(POLL_S)
             answer = yield from asked(node, "snapshot", {"group": group, "index": index})
@@ -114,7 +117,8 @@ class EngineChange:
     def step(self, *, is_restarting: bool) -> None:
         """Store the wanted engine as soon as all nodes run it. Called once per turn."""
         if is_restarting or self._operations.spec.engine == self.stored:
-            self._storing, self._problem = None, ""
+            self._storing = None
+            self._problem = ""
             return
         self._storing = self._storing or self._store(self._operations.spec.engine)
         if next(self._storing, True):
@@ -135,9 +139,9 @@ class EngineChange:
         try:
             frame = yield from self._operations.fresh_frame()
             if others := [
-                x.node
-                for x in frame.nodes
-                if not (x.fresh and x.snapshot and x.snapshot.map.engine == engine)
+                part.node
+                for part in frame.nodes
+                if not (part.fresh and part.snapshot and part.snapshot.map.engine == engine)
             ]:
                 raise UnavailableError(f"it does not run on {frame.names.join(others, ', ')}")
             for group in range(frame.groups if engine == LEDGER else 0):

@@ -9,7 +9,7 @@ from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.operations import Operation, Operations, sleep
 from node.system import cluster_time
 
-Look = Callable[[int | None], Operation]
+Poll = Callable[[int | None], Operation]
 """Returns a frame, or raises `CommandError` if the sweep must stop. It gets the node that the sweep has frozen."""
 
 POLL_S: Final = 0.02
@@ -25,23 +25,24 @@ def elections_per_min(frames: Sequence[ClusterFrame]) -> float | None:
     return round(max(0, _term(frames[-1]) - _term(frames[0])) * 60_000 / elapsed_ms, 1)
 
 
-def leaderless_ms(operations: Operations, look: Look) -> Operation:
+def leaderless_ms(operations: Operations, poll: Poll) -> Operation:
     """Freeze the leader until another node leads. Return that time; None if no other node can, or does.
 
     A kill would not test the timers, because followers notice a closed connection at once.
-    If `look` raises an error, the leader is thawed.
+    If `poll` raises an error, the leader is thawed.
     """
     deadline = time.monotonic() + WAIT_S + TIMEOUTS * operations.spec.timers.election_ms_max / 1000
     while time.monotonic() <= deadline:
-        frame: ClusterFrame = yield from look(None)
-        running = {x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING}
+        frame: ClusterFrame = yield from poll(None)
+        running = {part.node for part in frame.nodes if part.process.state is ProcessState.RUNNING}
         if len(running.intersection(frame.voters())) <= frame.quorum():
             return None
         if (leader := frame.leader()) is not None and leader in running:
-            process, frozen_ms = operations.processes[leader], cluster_time.unix_s() * 1000
+            process = operations.processes[leader]
+            frozen_ms = cluster_time.unix_s() * 1000
             try:
                 yield from operations.pause(leader)
-                led_ms = yield from _until_led(look, leader, _term(frame), deadline)
+                led_ms = yield from _until_led(poll, leader, _term(frame), deadline)
             finally:
                 if process.alive:
                     process.thaw()
@@ -53,10 +54,10 @@ def leaderless_ms(operations: Operations, look: Look) -> Operation:
     return None
 
 
-def _until_led(look: Look, old: int, term: int, deadline: float) -> Operation:
+def _until_led(poll: Poll, old: int, term: int, deadline: float) -> Operation:
     """Return when the next leader was elected, by its own report (Unix ms)."""
     while time.monotonic() <= deadline:
-        frame: ClusterFrame = yield from look(old)
+        frame: ClusterFrame = yield from poll(old)
         for part in frame.nodes:
             row = part.group(0)
             if (

@@ -40,9 +40,11 @@ def lead(
     patience_s = LEAD_TIMEOUT_S + 2 * spec.timers.election_ms_max / 1000
     began = hopeful_at = waited_at = ask_at = time.monotonic()
     tried: set[tuple[int, int | None]] = set()
-    outcome, commits = "led already", 0
+    outcome = "led already"
+    commits = 0
     while True:
-        frame, now = (yield from fresh_frame()), time.monotonic()
+        frame = yield from fresh_frame()
+        now = time.monotonic()
         leads = {(group, frame.leader(group)) for group in range(frame.groups)}
         if all(leader == node for _, leader in leads):
             if spec.preferred_leader:  # it must know that it was chosen, also where it led already
@@ -58,10 +60,15 @@ def lead(
         # One group of each leader is enough. Checking a thousand would block the supervisor.
         sample = {old: group for group, old in sorted(leads, reverse=True) if old and old != node}
         left_s = began + CATCH_UP_S - now
-        lags = [lag for x in sample.values() if (lag := frame.lag(node, x)) and not lag.can_lead]
+        lags = [
+            lag
+            for sampled in sample.values()
+            if (lag := frame.lag(node, sampled)) and not lag.can_lead
+        ]
         if all(lag.ms < 1000 * left_s for lag in lags):
             hopeful_at = now
-        before, commits = commits, _commits_in_pause(frame, sample)
+        before = commits
+        commits = _commits_in_pause(frame, sample)
         if left_s > 0 and (0 < before < commits or (lags and not frame.node(node).stuck)):
             waited_at = now
         if now > waited_at + patience_s or now > hopeful_at + _HOPELESS_S:
@@ -74,7 +81,8 @@ def lead(
                 if (yield from asked(old, "transfer", {"to": node})) != "behind":
                     tried.add((group, old))
                 elif left_s > 0:
-                    waited_at, ask_at = now, now + _AGAIN_S
+                    waited_at = now
+                    ask_at = now + _AGAIN_S
         yield
 
 
@@ -86,7 +94,8 @@ def _commits_in_pause(frame: ClusterFrame, sample: Mapping[int, int]) -> int:
 
 def _may_ask(frame: ClusterFrame, group: int, node: int, *, is_first: bool) -> bool:
     """Writes wait during a transfer, so one that cannot succeed is not begun."""
-    leader, obstacle = frame.leader(group), frame.obstacle(node, group)
+    leader = frame.leader(group)
+    obstacle = frame.obstacle(node, group)
     assert leader is not None
     if is_first:
         return bool(frame.held()) or (node in frame.connected(group) and obstacle not in _BLOCKING)
@@ -109,7 +118,8 @@ def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
 def _preference(frame: ClusterFrame, spec: ClusterSpec, node: int) -> str:
     if frame.knobs is None or frame.knobs.slow:
         return ""
-    voters, how = frame.voters(), "; to keep it here: raftdeck tune --leader-region none"
+    voters = frame.voters()
+    how = "; to keep it here: raftdeck tune --leader-region none"
     if not (preferred := leader_nodes(frame.knobs, voters)):
         preferred = tuple({spec.preferred_leader} & {*voters})
         how = " when the cluster is idle; see up --preferred-leader"

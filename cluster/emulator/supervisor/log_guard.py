@@ -18,8 +18,8 @@ from node.dlog.status import DlogSnapshot, NodeSet, placed_sets, placement_of
 
 def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
     """Raise `CommandError` unless all logs continue after the change. A frozen node counts as alive."""
-    alive = {each.node for each in frame.nodes if each.process.state.alive}
-    damaged = {each.node for each in frame.nodes if remedy(frame, each) in ("heal", None)}
+    alive = {part.node for part in frame.nodes if part.process.state.alive}
+    damaged = {part.node for part in frame.nodes if remedy(frame, part) in ("heal", None)}
     found = reports(frame)
     every = list(found.values())
     current = [report for report in every if report.members] or every
@@ -27,10 +27,16 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
         raise UnavailableError(
             f"{names(leaving)} cannot leave, and nothing was changed: {UNLISTED}"
         )
-    node_sets = dict.fromkeys(each for report in current for each in placed_sets(report))
-    complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}
+    node_sets = dict.fromkeys(placed for report in current for placed in placed_sets(report))
+    complete = {
+        reporter: report for reporter, report in found.items() if not awaits_records(report, frame)
+    }
     for node_set, regions in sorted(node_sets, key=lambda each: not each[0].is_open):
-        repaired = {x for x, report in complete.items() if _has_repaired(report, node_set, members)}
+        repaired = {
+            reporter
+            for reporter, report in complete.items()
+            if _has_repaired(report, node_set, members)
+        }
         if danger := danger_to(
             node_set,
             members,
@@ -47,7 +53,7 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
 
 def _has_repaired(report: DlogSnapshot, node_set: NodeSet, members: Set[int]) -> bool:
     """Tell whether a node knows a node set, and has looked for every record of its own copysets."""
-    is_known = node_set._replace(log="") in (each._replace(log="") for each in report.node_sets)
+    is_known = node_set._replace(log="") in (known._replace(log="") for known in report.node_sets)
     return is_known and set(report.members) == members and not report.behind
 
 
@@ -67,7 +73,9 @@ def danger_to(
     Only W nodes of a copyset are sure to have a record, and those that have `repaired` the node set.
     The advice leaves out `damaged` nodes, which would refuse to start.
     """
-    log, placement, down = node_set.log, placement_of(node_set, regions), members - alive
+    log = node_set.log
+    placement = placement_of(node_set, regions)
+    down = members - alive
     if not node_set.is_open:
         for copyset in placement.copysets:
             holders = set(with_substitutes(copyset, tuple(sorted(members))))

@@ -144,7 +144,12 @@ class Members:
 
     def promote(self, node: int) -> Operation:
         """Make a learner a voter, and wait until it votes."""
-        self._write(replace(self.spec, learners=tuple(x for x in self.spec.learners if x != node)))
+        self._write(
+            replace(
+                self.spec,
+                learners=tuple(learner for learner in self.spec.learners if learner != node),
+            )
+        )
         self._settled = False
         self._departures.begin()
         yield from self.until_settled(f"n{node} is being promoted")
@@ -164,7 +169,8 @@ class Members:
 
     def _until_caught_up(self, new: tuple[int, ...]) -> Operation:
         """Wait until the learners among new nodes have applied what is committed now. Raft does not wait for them."""
-        observer, deadline = self._operations.observer, time.monotonic() + WAIT_S
+        observer = self._operations.observer
+        deadline = time.monotonic() + WAIT_S
         rows = (row for node in self.wanted for row in observer.groups_of(node))
         commits = dict(sorted((row.group, row.commit) for row in rows))  # the highest of each group
         for node in new:
@@ -289,7 +295,7 @@ class Members:
         """Begin new groups, and repeat the wish if a group does not have it yet. Called once per turn."""
         self._step_retiring()
         observer = self._operations.observer
-        if self._settled and not any(x.dlog for x in observer.snapshots()):
+        if self._settled and not any(snapshot.dlog for snapshot in observer.snapshots()):
             return
         if time.monotonic() < self._poll_at:
             return
@@ -297,11 +303,13 @@ class Members:
         rows = {node: observer.groups_of(node) for node in self.spec.node_ids}
         self._begin_groups(rows)
         learners = self.spec.wanted_learners
-        if learners and any(x.settled and not x.learners for own in rows.values() for x in own):
+        if learners and any(
+            row.settled and not row.learners for own in rows.values() for row in own
+        ):
             self._settled = False  # a group for logs has begun
         if self._settled:
             return
-        seen = (x.group for own in rows.values() for x in own)
+        seen = (row.group for own in rows.values() for row in own)
         groups = {*range(self.spec.groups), *self._begun, *seen}
         answering = {node for node, own in rows.items() if own}
         self._note_leaving()
@@ -318,7 +326,9 @@ class Members:
             if learners:
                 wish["learners"] = list(learners)
             processes = self._operations.processes.items()
-            if down := [node for node, x in processes if x.state is not ProcessState.RUNNING]:
+            if down := [
+                node for node, process in processes if process.state is not ProcessState.RUNNING
+            ]:
                 wish["down"] = down
             for node in sorted(answering):
                 observer.tell(node, "members", wish)
@@ -330,9 +340,11 @@ class Members:
         Every node is told, because those that have left group 0 do not learn of new logs.
         """
         for own in rows.values():
-            self._begun.update(x.group for x in own if not x.last and x.group >= self.spec.groups)
+            self._begun.update(
+                row.group for row in own if not row.last and row.group >= self.spec.groups
+            )
         for node, own in rows.items():
-            if own and (empty := self._begun.difference(x.group for x in own if x.last)):
+            if own and (empty := self._begun.difference(row.group for row in own if row.last)):
                 args = {"groups": sorted(empty), "voters": list(self._last_voters)}
                 self._operations.observer.tell(node, "begin", args)
 
@@ -358,7 +370,11 @@ class Members:
         return self._departures.records_have_moved(self.wanted, leaving, answering, self._logs())
 
     def _logs(self) -> dict[int, DlogSnapshot]:
-        return {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
+        return {
+            snapshot.node: snapshot.dlog
+            for snapshot in self._operations.observer.snapshots()
+            if snapshot.dlog
+        }
 
     def _keep_last_voters(self) -> bool:
         """Let new groups begin with the wanted voters, also while records still move. Tell whether that is stored."""
@@ -396,15 +412,16 @@ class Members:
 
     def _retire(self, node: int) -> Operation:
         """Stop a node and forget it."""
-        process, until = self._operations.processes[node], time.monotonic() + LINGER_S
+        process = self._operations.processes[node]
+        until = time.monotonic() + LINGER_S
         while self.spec.etcd and process.state is ProcessState.RUNNING and time.monotonic() < until:
             yield
         step = self._removed_by.get(node, "")
         with self._operations.events.credited([node], step):
             yield from self._operations.stop(node, Plan("leaves the cluster"))
-        members = tuple(each for each in self.spec.node_ids if each != node)
-        leaving = tuple(each for each in self.spec.leaving if each != node)
-        learners = tuple(each for each in self.spec.learners if each != node)
+        members = tuple(other for other in self.spec.node_ids if other != node)
+        leaving = tuple(other for other in self.spec.leaving if other != node)
+        learners = tuple(other for other in self.spec.learners if other != node)
         self._write(replace(self.spec, members=members, leaving=leaving, learners=learners))
         self._remove(node)
         self._departures.forget([node])
@@ -443,7 +460,8 @@ def _check_quorum(
     """Refuse to remove nodes if the others could not go on without them."""
     unable = []
     for node in left:
-        state, obstacle = frame.node(node).process.state, frame.obstacle(node)
+        state = frame.node(node).process.state
+        obstacle = frame.obstacle(node)
         if state is not ProcessState.RUNNING:
             unable.append(f"n{node}: {state.value}")
         elif obstacle in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):

@@ -101,13 +101,15 @@ class Operations:
             yield
             self.observer.poll(asked_at)  # also asks nodes again that it could not reach before
             waiting &= self.processes.keys()  # a node may have left the cluster
-            waiting -= {n for n in waiting if self.observer.answered_since(n, asked_at)}
-            waiting -= {n for n in waiting if not self.processes[n].alive}
+            waiting -= {node for node in waiting if self.observer.answered_since(node, asked_at)}
+            waiting -= {node for node in waiting if not self.processes[node].alive}
         return self.observer.newest_frame(os.getpid())
 
     def is_starting(self, node: int) -> bool:
         """Tell whether a node runs and has not answered yet, or its server has not been ready."""
-        status = next((one for one in self.observer.snapshots() if one.node == node), None)
+        status = next(
+            (snapshot for snapshot in self.observer.snapshots() if snapshot.node == node), None
+        )
         is_new = status is None or (status.server is not None and not status.server.ready_ns)
         return is_new and self.processes[node].alive
 
@@ -151,7 +153,8 @@ class Operations:
 
     def _prepare_stop(self, node: int) -> Operation:
         """Let a Kafka gateway store its records of `acks=1`, before any node stops."""
-        process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
+        process = self.processes[node]
+        deadline = time.monotonic() + REPLICATE_S
         with contextlib.suppress(OSError):  # it stops all the same
             while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
                 if end_early_acks(self.gateways.run_dir, node):
@@ -218,7 +221,8 @@ class Operations:
 
     def spawn(self, node: int, cause: Cause = "user") -> None:
         """Start the process of a node. The caller has checked that the node is not running."""
-        process, data_dir = self.processes[node], self.spec.data_dir
+        process = self.processes[node]
+        data_dir = self.spec.data_dir
         if not FileLock.is_held(data_dir / DATA_LOCK_FILE):  # this supervisor holds it if it exists
             raise UnfitEnvironmentError(
                 f"{self.spec.names(node)} cannot be started: {data_dir}: the cluster's data was removed or replaced"
@@ -255,7 +259,8 @@ class Operations:
         self.observer.forget(process.node)
         if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
             self.observer.tell(process.node, "stop", {})
-        state, cause = process.state, process.cause
+        state = process.state
+        cause = process.cause
         text = f"{self.spec.names(process.node)} {state.value} ({exited})"
         if state is ProcessState.CRASHED:
             last = process.truth().last_log[-1:]
@@ -301,11 +306,13 @@ class Operations:
     def _groups_to_pass_on(self, node: int) -> set[int]:
         """Return the groups that a node leads, and hands over when it stops."""
         rows = self.observer.groups_of(node) if self.spec.kind.runs_raft else ()
-        return {x.group for x in rows if x.role == "leader" and len(x.voters) > 1}
+        return {row.group for row in rows if row.role == "leader" and len(row.voters) > 1}
 
     def _hand_over(self, node: int, groups: set[int]) -> Operation:
         """Stop a leader, and report that when its successors are known. They may win only after its exit."""
-        process, plan, successors = self.processes[node], self._plans[node], set[int]()
+        process = self.processes[node]
+        plan = self._plans[node]
+        successors = set[int]()
         self._held_ends[node] = False
         try:
             yield from self.stop(node)
@@ -382,10 +389,12 @@ class Operations:
         return (yield from self._exchange(node, verb, {**args, "until_ns": until_ns}))
 
     def _exchange(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
-        observer, process = self.observer, self.processes.get(node)
+        observer = self.observer
+        process = self.processes.get(node)
         if process is None:
             raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
-        deadline, life = time.monotonic() + ANSWER_TIMEOUT_S, process.starts
+        deadline = time.monotonic() + ANSWER_TIMEOUT_S
+        life = process.starts
         number: int | None = None
         # With the inline driver, the thread that reads requests may itself wait in a stalled sync.
         may_wait = self.spec.wal.driver == "inline" and args.get("kind") == "heal"

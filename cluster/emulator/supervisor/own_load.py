@@ -39,7 +39,8 @@ class OwnLoad:
         self._may_have_lost = False
         """Whether a node has ended with unsynced writes. Otherwise a key that vanished was deleted."""
         self._owes_verdict = False
-        self._recent, self._reported_s = LoadFigures(), 0.0
+        self._recent = LoadFigures()
+        self._reported_s = 0.0
         self._acked = self._lost = self._unchecked = self._audits = 0
         self._reads = self._stale = 0
 
@@ -111,7 +112,8 @@ class OwnLoad:
             self._take_audit(audit)
 
     def _advance_epoch(self, knobs: Knobs) -> None:
-        processes, before = self._operations.processes, (self._lives, dict(self._terms))
+        processes = self._operations.processes
+        before = (self._lives, dict(self._terms))
         started = sum(process.starts for process in processes.values())
         ended = started - sum(process.alive for process in processes.values())
         if ended > self._lives[1] and self._acked:
@@ -125,9 +127,12 @@ class OwnLoad:
         self.epoch += before != (self._lives, self._terms)
 
     def _take_audit(self, audit: Audit) -> None:
-        events, is_current = self._operations.events, audit.epoch == self.epoch
+        events = self._operations.events
+        is_current = audit.epoch == self.epoch
         lost = audit.lost + (audit.vanished if self._may_have_lost else 0)
-        self._audited, self._audits, self._lost = audit.epoch, self._audits + 1, self._lost + lost
+        self._audited = audit.epoch
+        self._audits = self._audits + 1
+        self._lost = self._lost + lost
         self._unchecked += audit.lost + audit.vanished - lost
         if lost:
             writes = counted(lost, "acknowledged write was", "acknowledged writes were")

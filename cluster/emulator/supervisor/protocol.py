@@ -338,12 +338,28 @@ class ReportClients(Request[None], frozen=True, tag="clients"):
 # --- decoding -------------------------------------------------------------------------
 
 type AnyRequest = (
-    Hello | GetSpec | ReportStart
-    | GetFrame | GetEvents | GetFaults | GetMessages | GetGuestReport | AskNodes | Mark
-    | Act | EndFault | AddNodes | RunGatewayTask
-    | Tune | FollowRoll | StartSweep | GetSweep | StopSweep
-    | ReportLoad | ReportClients
-)  # fmt: skip
+    Hello
+    | GetSpec
+    | ReportStart
+    | GetFrame
+    | GetEvents
+    | GetFaults
+    | GetMessages
+    | GetGuestReport
+    | AskNodes
+    | Mark
+    | Act
+    | EndFault
+    | AddNodes
+    | RunGatewayTask
+    | Tune
+    | FollowRoll
+    | StartSweep
+    | GetSweep
+    | StopSweep
+    | ReportLoad
+    | ReportClients
+)
 
 _PLAIN_WORDS: Final = {
     r"`str` of length <= (\d+)": r"a string of at most \1 characters",

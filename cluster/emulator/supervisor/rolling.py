@@ -92,9 +92,12 @@ class RollingRestarts:
 
 def restart_again(dispatcher: Dispatcher, nodes: Collection[int], by: str) -> Operation:
     """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
-    operations, processes = dispatcher.operations, dispatcher.operations.processes
+    operations = dispatcher.operations
+    processes = dispatcher.operations.processes
     healthy = (yield from operations.fresh_frame()).healthy()
-    left = sorted(processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x))
+    left = sorted(
+        processes.keys() & nodes, key=lambda node: (processes[node].alive, node in healthy, node)
+    )
     while left and (yield from _may_restart(operations, left[0])):
         with contextlib.suppress(CommandError):  # the node's own event has the cause
             yield from restart(dispatcher, left.pop(0), by)
@@ -138,15 +141,20 @@ def roll(
     done: list[int] = []
     progress = progress or RollProgress()
     operations = dispatcher.operations
-    names, processes = operations.spec.names, operations.processes
+    names = operations.spec.names
+    processes = operations.processes
     spared = set((yield from operations.fresh_frame()).learners()) - left
     try:
         while (left := left & processes.keys()) and not progress.shall_stop:
             leaders = (yield from operations.fresh_frame()).leaders()
             down = {
-                x for x in left if x in processes and processes[x].state is not ProcessState.RUNNING
+                candidate
+                for candidate in left
+                if candidate in processes and processes[candidate].state is not ProcessState.RUNNING
             }
-            node = min(left, key=lambda x: (x not in down, x in leaders, x))
+            node = min(
+                left, key=lambda candidate: (candidate not in down, candidate in leaders, candidate)
+            )
             total = len(done) + len(left)
             turn = f"{len(done) + 1} of {total}"
             if node not in down:
@@ -157,7 +165,8 @@ def roll(
                     yield
             if progress.shall_stop:
                 break
-            progress.step, progress.share = f"{names(node)} restarts ({turn})", len(done) / total
+            progress.step = f"{names(node)} restarts ({turn})"
+            progress.share = len(done) / total
             before(node)
             yield from restart(dispatcher, node, by, turn)
             left.remove(node)
@@ -184,7 +193,8 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
     """Group and node. Under load they are never all level at the same moment, so once is enough for each."""
     worst_ms = 0
     while True:
-        frame, now = (yield from operations.fresh_frame()), time.monotonic()
+        frame = yield from operations.fresh_frame()
+        now = time.monotonic()
         lags = {
             key: lag
             for key, lag in _lags(operations, frame).items()
@@ -193,7 +203,12 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
         names = _unhealthy(frame, but, *spared) or frame.names.join(frame.late_brokers(), ", ")
         # A node that has just started may not know its lag yet.
         names = names or frame.names.join(
-            [x.node for x in frame.nodes if x.node not in (but, *spared) and _is_new(x)], ", "
+            [
+                part.node
+                for part in frame.nodes
+                if part.node not in (but, *spared) and _is_new(part)
+            ],
+            ", ",
         )
         trailing = {
             key
@@ -204,11 +219,12 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
             return
         lag_ms = max((lag.ms for lag in lags.values()), default=0)
         if lag_ms < _GAIN * worst_ms:
-            gained_at, worst_ms = now, lag_ms
+            gained_at = now
+            worst_ms = lag_ms
         worst_ms = max(worst_ms, lag_ms)
         if now > min(gained_at + HEALTHY_TIMEOUT_S, began + _CATCH_UP_S_MAX):
             names = names or ", ".join(
-                sorted({f"{frame.names(x.node)} ({x})" for x in lags.values()})
+                sorted({f"{frame.names(lag.node)} ({lag})" for lag in lags.values()})
             )
             raise UnavailableError(f"not healthy after {now - began:.0f} s: {names}")
         yield from sleep(POLL_S)
@@ -220,13 +236,20 @@ def _is_new(part: NodeFrame) -> bool:
 
 def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], LagSnapshot]:
     """Return who has not caught up, by group and node. A frame lacks the groups of logs."""
-    rows = (row for x in frame.nodes if x.fresh for row in operations.observer.groups_of(x.node))
-    return {(row.group, x.node): x for row in rows for x in row.lags or () if not x.is_caught_up}
+    rows = (
+        row
+        for part in frame.nodes
+        if part.fresh
+        for row in operations.observer.groups_of(part.node)
+    )
+    return {
+        (row.group, lag.node): lag for row in rows for lag in row.lags or () if not lag.is_caught_up
+    }
 
 
 def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
     """Raise `UnavailableError` if a node is down that the restart would not start. Return warnings."""
-    down = [x.node for x in frame.nodes if x.process.state is not ProcessState.RUNNING]
+    down = [part.node for part in frame.nodes if part.process.state is not ProcessState.RUNNING]
     if names := frame.names.join(
         [node for node in down if node not in (*nodes, *frame.learners())], ", "
     ):
@@ -256,10 +279,12 @@ def check_restart(frame: ClusterFrame, fixed: list[str], *, is_confirmed: bool) 
             " (in Python: restart=True)"
         )
     absent = [
-        x.node for x in frame.nodes if x.node in frame.learners() and not x.process.state.alive
+        part.node
+        for part in frame.nodes
+        if part.node in frame.learners() and not part.process.state.alive
     ]
     spared = [] if "engine" in fixed else absent
-    running = [x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING]
+    running = [part.node for part in frame.nodes if part.process.state is ProcessState.RUNNING]
     # If the leader has just died, the others need only time.
     if names := _unhealthy(frame, *spared, *running) or _unhealthy(frame, *spared):
         raise UnavailableError(
@@ -275,8 +300,12 @@ def _needs_repair(frame: ClusterFrame) -> bool:
 
 def _unhealthy(frame: ClusterFrame, *but: int) -> str:
     is_judged = has_roles(frame) or frame.kind.is_polled
-    healthy = frame.healthy() if is_judged else [x.node for x in frame.nodes if x.fresh]
-    lags = {x.node: lag_text(frame, x.node) for x in frame.nodes if x.node not in (*healthy, *but)}
+    healthy = frame.healthy() if is_judged else [part.node for part in frame.nodes if part.fresh]
+    lags = {
+        part.node: lag_text(frame, part.node)
+        for part in frame.nodes
+        if part.node not in (*healthy, *but)
+    }
     return ", ".join(frame.names(node) + (f" ({lag})" if lag else "") for node, lag in lags.items())
 
 

@@ -26,7 +26,8 @@ class RunFiles:
     """The files without which no command or client finds the cluster. The supervisor holds the directory open."""
 
     def __init__(self, run_dir: Path, apis: Iterable[str]) -> None:
-        self._run_dir, self._identity = run_dir, run_dir.stat()
+        self._run_dir = run_dir
+        self._identity = run_dir.stat()
         self._gateways = [run_dir / f"{api}.json" for api in apis]
         self._seen: set[Path] = set()
 
@@ -40,11 +41,14 @@ class RunFiles:
         if not is_ours:
             return f"its run directory {run_dir} was removed"
         if not (run_dir / cluster_time.ORIGIN_FILE).exists():
-            with contextlib.suppress(OSError):  # the next look tries again
+            with contextlib.suppress(OSError):  # the next check tries again
                 cluster_time.publish(run_dir)
-        lost = [x for x in (control_path(run_dir), frames_path(run_dir)) if not has_socket(x)]
+        lost = [
+            path for path in (control_path(run_dir), frames_path(run_dir)) if not has_socket(path)
+        ]
         wanted = {*self._gateways, *(run_dir / f"{NUMBERED(node)}.json" for node in nodes)}
-        before, self._seen = self._seen, {path for path in wanted if path.exists()}
+        before = self._seen
+        self._seen = {path for path in wanted if path.exists()}
         lost += (before & wanted) - self._seen
         return f"{lost[0]} was removed" if lost else ""
 

@@ -74,7 +74,8 @@ class Sweeper:
     """The sweeps of one cluster, one at a time. Main thread."""
 
     def __init__(self, operations: Operations, tuner: Tuner) -> None:
-        self._operations, self._tuner = operations, tuner
+        self._operations = operations
+        self._tuner = tuner
         self._sweeps: deque[Sweep] = deque(maxlen=KEPT)
         self._running: Operation | None = None
         self._shall_stop = False
@@ -209,7 +210,9 @@ class Sweeper:
             first = replace(first, regions=self._tuner.knobs.regions)
         changes = changes_to(first, self._tuner.knobs).items()
         return {
-            name: x for name, x in changes if KNOBS[name].part != "members" or name == sweep.knob
+            name: value
+            for name, value in changes
+            if KNOBS[name].part != "members" or name == sweep.knob
         }
 
     def _take_timer_turn(self, sweep: Sweep, value: Value) -> Operation:
@@ -238,7 +241,11 @@ class Sweeper:
         others = self._changed(sweep).items()
         staying = ("load",) if KNOBS[sweep.knob].part == "hardware" else ("load", sweep.knob)
         yield from self._tune(
-            {name: x for name, x in others if name not in staying and not KNOBS[name].needs_restart}
+            {
+                name: earlier
+                for name, earlier in others
+                if name not in staying and not KNOBS[name].needs_restart
+            }
         )
         yield from self._tune({"load": True, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
@@ -271,12 +278,13 @@ class Sweeper:
         older = newer = yield from self._watch(knobs, half_s)
         is_steady = False
         for _ in range(HALVES_MAX - 1):
-            older, newer = newer, (yield from self._watch(knobs, half_s))
+            older = newer
+            newer = yield from self._watch(knobs, half_s)
             low, high = sorted(_averaged(half).writes_per_s for half in (older, newer))
             # Poisson arrivals vary by more than that by themselves.
             keeps_up = knobs.is_poisson and reaches_rate(newer[-1])
             is_steady = (keeps_up or high <= STEADY * low) and not any(
-                x.returning for x in older[0].nodes
+                part.returning for part in older[0].nodes
             )
             if is_steady:
                 break
@@ -287,7 +295,8 @@ class Sweeper:
 
     def _until_writing(self, knobs: Knobs) -> Operation:
         """Wait until new writes are acknowledged, or new reads are answered."""
-        deadline, acked = time.monotonic() + WRITES_TIMEOUT_S, None
+        deadline = time.monotonic() + WRITES_TIMEOUT_S
+        acked = None
         while True:
             frame = yield from self._poll(knobs)
             if (load := frame.load) and not (load.is_auditing or load.is_finishing):
@@ -301,7 +310,8 @@ class Sweeper:
 
     def _watch(self, knobs: Knobs, seconds: float) -> Operation:
         """Return the frames of some time."""
-        end, frames = time.monotonic() + seconds, []
+        end = time.monotonic() + seconds
+        frames = []
         while (left_s := end - time.monotonic()) > 0:
             yield from sleep(min(POLL_S, left_s))
             frames.append((yield from self._poll(knobs)))
@@ -323,19 +333,23 @@ class Sweeper:
 
     def _restore(self, sweep: Sweep) -> Operation:
         """Turn the knobs back. Return why some have not returned; empty if all have."""
-        deadline, late = time.monotonic() + RESTORE_TIMEOUT_S, ""
+        deadline = time.monotonic() + RESTORE_TIMEOUT_S
+        late = ""
         while changes := self._changed(sweep):
             # The quick ones go first, so that a sick node cannot leave the cluster without syncs.
-            part = quick = {name: x for name, x in changes.items() if not KNOBS[name].takes_long}
+            part = quick = {
+                name: value for name, value in changes.items() if not KNOBS[name].takes_long
+            }
             try:
-                for part in quick, {x: changes[x] for x in changes.keys() - quick.keys()}:
+                for part in quick, {name: changes[name] for name in changes.keys() - quick.keys()}:
                     yield from self._tune(part)
             except CommandError as error:
                 if self._changed(sweep).keys().isdisjoint(part):  # accepted, but not in force
                     late = f"settings are still returning ({error})"
                 if time.monotonic() > deadline and (left := self._changed(sweep)):
                     options = (
-                        f"{KNOBS[x].flag} {KNOBS[x].show(left[x]).replace(' ', '')}" for x in left
+                        f"{KNOBS[name].flag} {KNOBS[name].show(left[name]).replace(' ', '')}"
+                        for name in left
                     )
                     return f"settings have not returned ({error}); later, run: raftdeck tune {' '.join(options)}"
                 yield from sleep(1)
@@ -367,7 +381,7 @@ def _averaged(frames: list[ClusterFrame]) -> LoadFigures:
 def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
     load = frames[-1].load
     assert load is not None
-    batches = [x for x in map(entries_per_fsync, frames) if x is not None]
+    batches = [batch for batch in map(entries_per_fsync, frames) if batch is not None]
     amplified = amplification(map(figures_of, frames))
     reads = reading_load(frames[-1])
     prepared = sum(figures_of(frame).prepared_bytes_per_s for frame in frames) / len(frames)

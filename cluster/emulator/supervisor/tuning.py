@@ -215,7 +215,8 @@ class Tuning:
         elif self._has_unsynced:
             self._securing = self._securing or self._until_quorum_has_writes()
             if next(self._securing, True):
-                self._has_unsynced, self._securing = False, None
+                self._has_unsynced = False
+                self._securing = None
 
     def close(self) -> None:
         """Show the load as off, because the cluster goes down."""
@@ -336,7 +337,7 @@ class Tuning:
         self._members.store_hardware({**texts_of(after), "regions": kept.regions})
         after = replace(after, regions=self._members.spec.regions)
         is_repeated = bool(self._deliveries) and any(
-            KNOBS[x].part in ("log", "timers", "hardware") for x in changes
+            KNOBS[name].part in ("log", "timers", "hardware") for name in changes
         )
         self._engines.begin(after.engine)
         self._adopt(before, after, by)
@@ -402,19 +403,23 @@ class Tuning:
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
         """Make knobs the ones with which nodes start, and which frames show."""
-        self._knobs, self._operations.spec = after, self._spec_of(after)
+        self._operations.spec = self._spec_of(after)  # it compares them with the earlier knobs
+        self._knobs = after
         self._leader_nodes = leader_nodes(after, self._members.wanted)
         if after.read_mode != before.read_mode:
             self._load.forget_reads()
         if _changes_pace(before, after):
             self._timers = self._timers.bridge_to(timers_of(after))
-            self._tempo, self._pacing = "patient", self._finish_pacing()
+            self._tempo = "patient"
+            self._pacing = self._finish_pacing()
             publish(self._run_dir, after)
         for process in self._operations.processes.values():
             process.home.configure(self.settings)
         if not (after.is_durable or self._has_unsynced):
             self._has_unsynced = True
-            self._lives = {node: x.starts for node, x in self._operations.processes.items()}
+            self._lives = {
+                node: process.starts for node, process in self._operations.processes.items()
+            }
         if after.load:
             self._load.start()
         if text := describe_change(before, after):
@@ -424,14 +429,16 @@ class Tuning:
         self._tell_unmetered()
 
     def _tell_unmetered(self) -> None:
-        before, self._unmetered = self._unmetered, unmetered(self._operations.spec, self._first)
+        before = self._unmetered
+        self._unmetered = unmetered(self._operations.spec, self._first)
         if self._unmetered not in ("", before):
             self._operations.events.add("doubt", self._unmetered, cause="system")
 
     def _checked_resize(self, frame: ClusterFrame, nodes: int) -> tuple[int, tuple[int, ...]]:
         """Return how many nodes join, and which leave. Raises `CommandError` if they cannot."""
         members = self._members
-        count, leaving = max(0, nodes - len(members.wanted)), leavers(frame, members.wanted, nodes)
+        count = max(0, nodes - len(members.wanted))
+        leaving = leavers(frame, members.wanted, nodes)
         members.check(count, leaving, {})
         return count, leaving
 
@@ -439,8 +446,9 @@ class Tuning:
 
     def _tell_nodes(self, after_s: float) -> Operation:
         """Send the settings to all processes, and wait for those that are not frozen."""
-        processes, deadline = self._operations.processes, time.monotonic() + DELIVERY_TIMEOUT_S
-        self._operations.observer.look()  # a node may have thawed since the last look
+        processes = self._operations.processes
+        deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+        self._operations.observer.look()  # a node may have thawed since the last check
         self._deliveries = {node: self._deliver(node, after_s) for node in processes}
         self._refusals.clear()
         self._syncing.clear()
@@ -468,7 +476,8 @@ class Tuning:
         yield from sleep(after_s)
         if (process := self._operations.processes.get(node)) is None:
             return
-        life, spec = process.starts, self._operations.spec
+        life = process.starts
+        spec = self._operations.spec
         request = {"wal": asdict(spec.wal), "compression": spec.compression, **self._live_settings}
         while process.lives(life):
             if process.state is not ProcessState.FROZEN:
@@ -492,7 +501,8 @@ class Tuning:
         ):
             yield
         yield from sleep(PATIENT_S)
-        self._tempo, processes = final_tempo(self._knobs), self._operations.processes
+        self._tempo = final_tempo(self._knobs)
+        processes = self._operations.processes
         self._timers = timers_of(self._knobs)
         for process in processes.values():
             process.home.configure(self.settings)
@@ -537,25 +547,30 @@ class Tuning:
                 if leader in frame.caught_up(group) and (row := frame.node(leader).group(group)):
                     commits.setdefault(group, row.commit)
             if len(commits) == frame.groups and all(
-                _has_quorum(frame, *x) for x in commits.items()
+                _has_quorum(frame, *commit) for commit in commits.items()
             ):
                 return
             yield from sleep(_QUORUM_POLL_S)
 
     def _may_lack_copies(self) -> bool:
-        lives = ((x.starts, self._lives.get(n, 1)) for n, x in self._operations.processes.items())
+        lives = (
+            (process.starts, self._lives.get(node, 1))
+            for node, process in self._operations.processes.items()
+        )
         has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
         return bool(has_died) or any(now != then for now, then in lives)
 
     def _is_all_on_disk(self) -> bool:
         """Tell whether no node lives, and none has left unsynced data in the page cache."""
-        if any(x.alive for x in self._operations.processes.values()):
+        if any(process.alive for process in self._operations.processes.values()):
             return False
         has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
         return self._knobs.power_loss or not has_died
 
     def _nodes_in(self, *states: ProcessState) -> set[int]:
-        return {node for node, x in self._operations.processes.items() if x.state in states}
+        return {
+            node for node, process in self._operations.processes.items() if process.state in states
+        }
 
     # --- rolling restart --------------------------------------------------------------
 
@@ -642,7 +657,7 @@ class Tuning:
 def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
     """Tell whether a quorum of running nodes has stored a committed entry."""
     voters = frame.voters(group)
-    rows = (x.group(group) for x in frame.nodes if x.fresh and x.node in voters)
+    rows = (part.group(group) for part in frame.nodes if part.fresh and part.node in voters)
     holders = sum(min(row.commit, row.durable) >= index for row in rows if row)
     return holders >= quorum_size(len(voters))
 

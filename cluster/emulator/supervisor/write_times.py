@@ -64,9 +64,14 @@ class WriteTimes:
 
     def of(self, frame: ClusterFrame) -> WriteTime | None:
         """Return the parts for a frame; None without writes to the map. The frame also gives the rate of writes."""
-        own = [x.rates for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.writes]
+        own = [
+            part.rates
+            for part in frame.nodes
+            if part.fresh and part.snapshot and part.snapshot.writes
+        ]
         if rate := sum(rates.writes_per_s or 0 for rates in own if rates):
-            self._writes_until_s, self._stride = time.monotonic() + WINDOW_S, 1
+            self._writes_until_s = time.monotonic() + WINDOW_S
+            self._stride = 1
             while rate > self._stride * SAMPLES_PER_S_MAX:
                 self._stride *= 3
         return self._typical if time.monotonic() < self._writes_until_s else None
@@ -117,12 +122,15 @@ class WriteTimes:
             else:
                 write.followers[node] = trace
             if write.leader and not write.path and (path := path_of(write.leader, write.followers)):
-                write.path, self._shortest = path, self._shortest.after(path)
+                write.path = path
+                self._shortest = self._shortest.after(path)
                 self._paths.append((now, path))
 
     def _sum_up(self, now: float) -> None:
         """Prefer the writes of the load, whose latency the frame shows, to those of other clients."""
-        self._writes = {name: x for name, x in self._writes.items() if now < x.seen_s + JOIN_S}
+        self._writes = {
+            name: write for name, write in self._writes.items() if now < write.seen_s + JOIN_S
+        }
         while self._paths and self._paths[0][0] < now - WINDOW_S:
             self._paths.popleft()
         paths = [path for _, path in self._paths]

@@ -58,7 +58,8 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
 
 def expire_leases(faults: Faults, fault: Running) -> Operation:
     """Revoke leases, which is what etcd's leader does when they expire."""
-    key, place = str(fault.given.get("key", "")).encode(), fault.option("lease")
+    key = str(fault.given.get("key", "")).encode()
+    place = fault.option("lease")
 
     def expire(store: Store) -> int:
         from node.kv import model, reserved
@@ -66,7 +67,11 @@ def expire_leases(faults: Faults, fault: Running) -> Operation:
         leases = _leases_of_keys(store, key) if key or place else []
         if not key:
             listed = store.do(model.ReadSummary(leases=True, by_expiry=True)).leases
-            leases = [x for x in dict.fromkeys([*leases, *listed]) if x not in reserved.LEASE_IDS]
+            leases = [
+                lease_id
+                for lease_id in dict.fromkeys([*leases, *listed])
+                if lease_id not in reserved.LEASE_IDS
+            ]
         if place:
             leases = leases[place - 1 : place]
         expired = 0
@@ -96,7 +101,8 @@ def rebalance(faults: Faults, fault: Running) -> Operation:
     """End the generations of groups. The verb does not wait for the members, which its caller may have to poll."""
 
     def force(admin: Admin) -> int:
-        run, groups = admin.session.run, admin.groups
+        run = admin.session.run
+        groups = admin.groups
         names = [str(fault.given["group"])] if "group" in fault.given else run(groups.names)
         return sum(bool(run(groups.force_rebalance, name)) for name in names)
 
@@ -115,7 +121,9 @@ def expire_transactions(faults: Faults, fault: Running) -> Operation:
 
 def move_leaders(faults: Faults, fault: Running) -> Operation:
     """Give the partitions other leaders until the fault ends. Only a replica that is in sync can lead."""
-    operations, draws, moves = faults.operations, random.Random(fault.seed), dict[int, int]()
+    operations = faults.operations
+    draws = random.Random(fault.seed)
+    moves = dict[int, int]()
     rows = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
     sessions = (yield from operations.fresh_frame()).brokers
     assert sessions is not None  # `_rule` has found Kafka's gateways
@@ -167,7 +175,8 @@ def _publish_roles(operations: Operations) -> Operation:
 
 def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:
     """Return the partitions that the options select."""
-    topic, number = fault.given.get("topic"), fault.given.get("partition")
+    topic = fault.given.get("topic")
+    number = fault.given.get("partition")
     if topic is not None:
         reports = admin.describe(str(topic), None if number is None else [int(number)])
         return [report.now for report in reports.values()]

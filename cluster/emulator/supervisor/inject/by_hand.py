@@ -44,42 +44,45 @@ def matching(held: Sequence[Held], senders: Sequence[int], given: Options) -> li
     receivers = nodes_in(str(given["to"])) if "to" in given else None
     kinds = message_kinds(given)
     found = [
-        one
-        for one in held
-        if one.sender in senders
-        and (receivers is None or one.label.to in receivers)
-        and (not kinds or one.label.kind in kinds)
-        and one.label.number == given.get("message_id", one.label.number)
+        message
+        for message in held
+        if message.sender in senders
+        and (receivers is None or message.label.to in receivers)
+        and (not kinds or message.label.kind in kinds)
+        and message.label.number == given.get("message_id", message.label.number)
     ]
-    return sorted(found, key=lambda one: (one.label.sent_ns, one.sender, one.label.number))
+    return sorted(
+        found, key=lambda message: (message.label.sent_ns, message.sender, message.label.number)
+    )
 
 
 def pass_on(faults: Faults, fault: Running) -> Operation:
     """Deliver, drop or copy messages. Nothing happens unless enough of them match."""
-    word, wanted = fault.verb.word, fault.option("how_many")
+    word = fault.verb.word
+    wanted = fault.option("how_many")
     if "message_id" in fault.given and len(fault.nodes) > 1:
         raise UsageError(f"net {word}: --id needs one sender; the message n1.17 is: n1 --id 17")
-    if not any(one.action == HOLD for one in faults.standing()):
+    if not any(active.action == HOLD for active in faults.standing()):
         raise OperationFailedError(f"net {word}: nothing is held; first: raftdeck net hold all")
     deadline = time.monotonic() + MATCH_S
     while True:
         held = yield from _held(faults)
         found = matching(held, fault.nodes, fault.given)
-        able = [one for one in found if one.reachable or word != "deliver"]
+        able = [message for message in found if message.reachable or word != "deliver"]
         if len(able) >= max(1, wanted):
             break
         if time.monotonic() > deadline:
             raise OperationFailedError(_no_match(fault, found, able, held))
         yield from fault.pause(_POLL_S)
     chosen = able[: wanted or None]
-    for sender in dict.fromkeys(one.sender for one in chosen):
-        own = [one for one in chosen if one.sender == sender]
-        args = {"verb": word, "numbers": [one.label.number for one in own]}
+    for sender in dict.fromkeys(message.sender for message in chosen):
+        own = [message for message in chosen if message.sender == sender]
+        args = {"verb": word, "numbers": [message.label.number for message in own]}
         refusals = yield from faults.operations.asked(sender, "hand", args)
         fault.struck(refusals.count(""))
-        for one, refusal in zip(own, refusals, strict=True):
+        for message, refusal in zip(own, refusals, strict=True):
             if refusal:
-                raise OperationFailedError(f"net {word}: {one.text(fault.names)}: {refusal}")
+                raise OperationFailedError(f"net {word}: {message.text(fault.names)}: {refusal}")
     fault.notes.append(f"{_DONE[word]} {_listed(chosen, fault.names)}")
     if not wanted and len(found) > len(able):
         fault.notes.append(f"{len(found) - len(able)} stay held, because their receivers are down")
@@ -107,11 +110,11 @@ def time_out(faults: Faults, fault: Running) -> Operation:
 
 def step(faults: Faults, fault: Running) -> Operation:
     """Deliver all held messages of the nodes. If there is none, let their timers run until the first expires."""
-    if not any(one.action == HOLD for one in faults.standing()):
+    if not any(active.action == HOLD for active in faults.standing()):
         raise OperationFailedError("net step: nothing is held; first: raftdeck net hold all")
     found = matching((yield from _held(faults)), fault.nodes, {})
-    for sender in dict.fromkeys(one.sender for one in found):
-        numbers = [one.label.number for one in found if one.sender == sender]
+    for sender in dict.fromkeys(message.sender for message in found):
+        numbers = [message.label.number for message in found if message.sender == sender]
         args = {"verb": "deliver", "numbers": numbers}
         fault.struck((yield from faults.operations.asked(sender, "hand", args)).count(""))
     if found:
@@ -131,7 +134,11 @@ def _run_timers(faults: Faults, fault: Running) -> Operation:
             raise OperationFailedError(f"{fault.line}: none of these nodes is held")
         args = {"verb": "advance", "ns": min(held.values())}
         done = yield from together([faults.operations.asked(node, "hand", args) for node in held])
-        deeds = [f"{fault.names(n)} {_DEEDS[x]}" for n, x in zip(held, done, strict=True) if x]
+        deeds = [
+            f"{fault.names(node)} {_DEEDS[deed]}"
+            for node, deed in zip(held, done, strict=True)
+            if deed
+        ]
         if deeds:
             fault.struck(len(deeds))
             fault.notes += deeds
@@ -154,21 +161,21 @@ def _held(faults: Faults) -> Operation:
     processes = faults.operations.processes
     nodes = [snapshot.node for snapshot in faults.operations.observer.snapshots()]
     lists = yield from together(
-        [of(n) for n in nodes if processes[n].state is ProcessState.RUNNING]
+        [of(node) for node in nodes if processes[node].state is ProcessState.RUNNING]
     )
-    return sorted((one for own in lists for one in own), key=lambda one: one.sender)
+    return sorted((message for own in lists for message in own), key=lambda message: message.sender)
 
 
 def _no_match(fault: Running, found: list[Held], able: list[Held], held: list[Held]) -> str:
     line = fault.line
-    if down := sorted({one.label.to for one in found if one not in able}):
+    if down := sorted({message.label.to for message in found if message not in able}):
         return f"{line}: {fault.names.join(down)} cannot be reached; start it, or drop the message"
     few = f"only {len(able)} of the held messages match" if able else "no such message is held"
     return f"{line}: {few}; held: {_listed(held, fault.names) or 'none'}"
 
 
 def _listed(messages: Sequence[Held], names: NodeNames) -> str:
-    counts = Counter(one.text(names) for one in messages)
+    counts = Counter(message.text(names) for message in messages)
     texts = [text + (f" ({count})" if count > 1 else "") for text, count in counts.items()]
     more = [f"and {len(texts) - _LISTED_MAX} more"] if texts[_LISTED_MAX:] else []
     return ", ".join(texts[:_LISTED_MAX] + more)

@@ -25,31 +25,34 @@ def at_the_gateways(faults: Faults, fault: Running) -> Operation:
         Tally.of_skipped(faults.run_dir, rule),
         Tally.of_others(faults.run_dir, rule.fault),
     )
-    for one in files:
-        one.create()
-    fault.tally, fault.client_rule = tally, rule
+    for counter in files:
+        counter.create()
+    fault.tally = tally
+    fault.client_rule = rule
     try:
         yield from faults.announced(fault, _between_rules(faults, fault, tally))
     finally:
         fault.read_tally()
         fault.tally = None
-        for one in files:
-            one.remove()
+        for counter in files:
+            counter.remove()
 
 
 def _rule(faults: Faults, fault: Running) -> ClientRule:
     """Return what the gateways must do. Raises `UsageError` if the cluster lacks the API."""
-    given, verb, served = fault.given, fault.verb, faults.operations.spec.apis
+    given = fault.given
+    verb = fault.verb
+    served = faults.operations.spec.apis
     requests = str(given.get("requests", ""))
     wanted = apis_for(given, verb.api)
     api = wanted[0] if len(wanted) == 1 else ""
     if not faults.operations.spec.kind.needs_ports:
         if api and api not in served:
             raise UsageError(f"{verb.command}: this server has no {api} ports; leave out --api")
-    elif not any(one in served for one in wanted):
-        flags = " or ".join(f"--{one}" for one in wanted)
-        fixtures = " or ".join(f"raftdeck.{one}(3)" for one in wanted)
-        scenario = " or ".join(f'"{one}"' for one in wanted)
+    elif not any(name in served for name in wanted):
+        flags = " or ".join(f"--{name}" for name in wanted)
+        fixtures = " or ".join(f"raftdeck.{name}(3)" for name in wanted)
+        scenario = " or ".join(f'"{name}"' for name in wanted)
         raise UsageError(
             f"{verb.command}: this cluster has no {' or '.join(wanted)} gateways; start it with:"
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"

@@ -93,7 +93,8 @@ def _strike(operations: Operations, fault: Running) -> Operation:
         yield from fault.pause(ROLLBACK_S)
         yield from operations.stop_each(fault.nodes)
     for node, directory in zip(fault.nodes, directories, strict=True):
-        copy, draws = _beside(directory, ".copy"), Stream(fault.seed, directory.name)
+        copy = _beside(directory, ".copy")
+        draws = Stream(fault.seed, directory.name)
         if node in own and ("files" in fault.given or kind not in _WHOLE):
             what = yield from in_thread(_damage_own_files, fault, node, copy / FILES, draws)
         else:
@@ -133,7 +134,9 @@ def flip_own_files(fault: Running, node: int, root: Path) -> str:
     """Flip one bit in each chosen file of a running node (`disk flip`). Say what was done."""
     if "segment" in fault.given:
         raise UsageError("--segment is for raftdeck's own log; choose the file with --files")
-    name, draws, texts = fault.names(node), Stream(fault.seed, "flip"), list[str]()
+    name = fault.names(node)
+    draws = Stream(fault.seed, "flip")
+    texts = list[str]()
     sizes = chosen(root, fault.given, name)
     check_unshared(root.parent, sizes, name)
     for file, size in sizes.items():
@@ -194,7 +197,9 @@ def _copy(source: Path, target: Path, *without: str) -> None:
 
     def left_out(directory: str, names: list[str]) -> list[str]:
         kept = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
-        found = [x for x in names if stat.S_IFMT(Path(directory, x).lstat().st_mode) not in kept]
+        found = [
+            name for name in names if stat.S_IFMT(Path(directory, name).lstat().st_mode) not in kept
+        ]
         if Path(directory) == source:
             found += [JOURNAL, *without, *(path.name for path in source.glob(_OUTPUT))]
         return found
@@ -204,14 +209,17 @@ def _copy(source: Path, target: Path, *without: str) -> None:
 
 def _damage_own_files(fault: Running, node: int, root: Path, draws: Stream) -> str:
     """Damage the chosen files of a copy. Say what was done."""
-    kind, name = fault.verb.word, fault.names(node)
+    kind = fault.verb.word
+    name = fault.names(node)
     if kind == "wipe":
         files = matching(root, str(fault.given["files"]), name)
         for file in files:
             (root / file).unlink()
         return _listed([f"{file} is removed" for file in files])
     sizes = chosen(root, fault.given, name)
-    return _listed([_damage_file(kind, root / x, x, size, draws) for x, size in sizes.items()])
+    return _listed(
+        [_damage_file(kind, root / file, file, size, draws) for file, size in sizes.items()]
+    )
 
 
 def _listed(texts: list[str]) -> str:
@@ -223,19 +231,22 @@ def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
     """Damage a copy whose log ends at the position `end`. Say what was done."""
     if kind in _WHOLE:
         return f"its directory {_WHOLE[kind]}"
-    path, size = directory / "wal" / segment_name(number_of_position(end)), offset_of_position(end)
+    path = directory / "wal" / segment_name(number_of_position(end))
+    size = offset_of_position(end)
     if kind == "snapshot":
         snapshots = sorted((directory / SNAPSHOT_DIRECTORY).glob("*.snap"))
         if not snapshots:
             raise OperationFailedError(f"{directory.stem} has no snapshot yet; write more data")
-        path, size = snapshots[-1], snapshots[-1].stat().st_size
+        path = snapshots[-1]
+        size = snapshots[-1].stat().st_size
     return _damage_file(kind, path, path.name, size, draws)
 
 
 def _damage_file(kind: str, path: Path, name: str, size: int, draws: Stream) -> str:
     """Damage the second quarter of the first `size` bytes. Say what was done."""
     path.chmod(path.stat().st_mode | stat.S_IWUSR)
-    offset, length = draws.between(size // 4, size // 2), min(_SECTOR, size // 4 or 1)
+    offset = draws.between(size // 4, size // 2)
+    length = min(_SECTOR, size // 4 or 1)
     if kind in ("flip", "snapshot"):
         flip_bit(OsFilesystem(), str(path), offset, draws.below(8))
         return f"one bit of byte {offset:,} of {name} is flipped"

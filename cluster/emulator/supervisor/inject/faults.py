@@ -233,7 +233,8 @@ class Faults:
 
     def _tell_of_outside_data(self) -> None:
         for snapshot in self.operations.observer.snapshots():
-            node, path = snapshot.node, snapshot.disk and snapshot.disk.outside
+            node = snapshot.node
+            path = snapshot.disk and snapshot.disk.outside
             if path and node not in self._with_outside_data:
                 self._with_outside_data.add(node)
                 text = f"{self.operations.spec.names(node)} keeps data in {path}, outside its directory"
@@ -250,7 +251,8 @@ class Faults:
     def give_up(self) -> None:
         """As `close`, but let declared faults end: what their commands did outlasts the processes."""
         for number, (fault, procedure) in list(self._running.items()):
-            fault.healed, fault.cut_off_s = True, time.monotonic() + _LAST_BEGIN_S
+            fault.healed = True
+            fault.cut_off_s = time.monotonic() + _LAST_BEGIN_S
             if fault.verb.name != DECLARED:
                 procedure.close()
                 del self._running[number]
@@ -311,7 +313,7 @@ class Faults:
         deadline = time.monotonic() + timeout_s
         while late := [fault for fault in ending if fault.ended_unix_ms is None]:
             if time.monotonic() > deadline:
-                for fault in (one for one in late if one.verb.name == DECLARED):
+                for fault in (other for other in late if other.verb.name == DECLARED):
                     fault.doubt = fault.doubt or f"its end has taken more than {timeout_s:.0f} s"
                 raise OperationFailedError(
                     f"{late[0].verb.command} has not ended after {timeout_s:.0f} s, because it"
@@ -329,7 +331,7 @@ class Faults:
 
     def before(self, fault: Running) -> list[Running]:
         """Return the faults that were asked for earlier, and have not ended."""
-        return [one for one, _ in self._running.values() if one.number < fault.number]
+        return [other for other, _ in self._running.values() if other.number < fault.number]
 
     def count(self, fault: Running) -> None:
         """Take the strikes that the nodes have reported. Each life of a node counts from 0."""
@@ -340,7 +342,8 @@ class Faults:
 
     def announced(self, fault: Running, procedure: Operation) -> Operation:
         """Run a procedure between two events: one names the fault, the other its proof."""
-        events, text = self.operations.events, self._truth(fault).text
+        events = self.operations.events
+        text = self._truth(fault).text
         events.add("fault", text, cause="user", node=fault.nodes[0])
         try:
             yield from procedure
@@ -396,8 +399,11 @@ class Faults:
         """Return what a client of this cluster needs."""
         from cluster.client.connections import Endpoints
 
-        spec, run_dir = self.operations.spec, self.run_dir
-        nodes = {NodeId(n): channel_endpoint(run_dir, n, "client") for n in self.members.wanted}
+        spec = self.operations.spec
+        run_dir = self.run_dir
+        nodes = {
+            NodeId(node): channel_endpoint(run_dir, node, "client") for node in self.members.wanted
+        }
         return Endpoints(
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
         )

@@ -28,7 +28,7 @@ _QUIETS_MAX: Final = 2
 
 def event_of(fault: Running) -> Action:
     """Return the verb that `client before` runs."""
-    return next(x for x in ACTIONS if x.word == fault.given["event"])
+    return next(action for action in ACTIONS if action.word == fault.given["event"])
 
 
 def before(faults: Faults, fault: Running) -> Operation:
@@ -36,7 +36,8 @@ def before(faults: Faults, fault: Running) -> Operation:
     node = yield from _await_hold(fault)
     if node is None:
         return
-    event, everyone = event_of(fault), tuple(faults.operations.processes)
+    event = event_of(fault)
+    everyone = tuple(faults.operations.processes)
     match event.word:
         case "kill":
             yield from _kill(faults, fault, node)
@@ -93,7 +94,9 @@ def _place_leader(faults: Faults, fault: Running, node: int) -> Operation:
     leader = frame.leader()
     wanted = node
     if fault.option("brief"):
-        others = [x for x in frame.following() if x != node and x not in frame.learners()]
+        others = [
+            other for other in frame.following() if other != node and other not in frame.learners()
+        ]
         wanted = leader if leader in others else min(others, default=node)
     if wanted != leader:
         yield from _run(faults, fault, ACTIONS_BY_NAME["lead"], (wanted,), {})
@@ -108,7 +111,8 @@ def _kill(faults: Faults, fault: Running, node: int) -> Operation:
 
 
 def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
-    operations, spec = faults.operations, faults.operations.spec
+    operations = faults.operations
+    spec = faults.operations.spec
     if _is_of_etcd(fault):
         yield from _place_leader(faults, fault, node)
         failover_ms = 0
@@ -128,10 +132,8 @@ def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
 
 def _compact_behind(faults: Faults, fault: Running) -> Operation:
     """Hold the watches back, let the request go on, and compact when it has ended. So the watches miss it."""
-    everyone, others = (
-        tuple(faults.operations.processes),
-        Tally.of_others(faults.run_dir, fault.number),
-    )
+    everyone = tuple(faults.operations.processes)
+    others = Tally.of_others(faults.run_dir, fault.number)
     _, number = yield from _run(faults, fault, event_of(fault), everyone, {"for_ms": FOR_MS_MAX})
     fault.client_rule = None
     yield from faults.publish_client_rules()
@@ -143,7 +145,8 @@ def _compact_behind(faults: Faults, fault: Running) -> Operation:
 
 
 def _expire_leases(faults: Faults, fault: Running) -> Operation:
-    verb, everyone = ACTIONS_BY_NAME["client-expire-lease"], tuple(faults.operations.processes)
+    verb = ACTIONS_BY_NAME["client-expire-lease"]
+    everyone = tuple(faults.operations.processes)
     yield from _run(faults, fault, verb, everyone, _passed_on(fault, "lease"))
     yield from _let_others_act(faults, fault)
 
@@ -160,9 +163,11 @@ def _let_others_act(faults: Faults, fault: Running) -> Operation:
     began_at = changed_at = time.monotonic()
     while not fault.is_over:
         yield
-        marks, now = others.marks(), time.monotonic()
+        marks = others.marks()
+        now = time.monotonic()
         if len(marks) > seen:
-            seen, changed_at = len(marks), now
+            seen = len(marks)
+            changed_at = now
         share = _QUIET_SHARE_AFTER_OVERTAKING if OVERTAKEN in marks[earlier:] else 1
         if now > changed_at + share * quiet_s or now > began_at + _QUIETS_MAX * quiet_s:
             return

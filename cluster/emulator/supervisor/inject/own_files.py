@@ -120,7 +120,9 @@ def matching(root: Path, pattern: str, node_name: str) -> list[str]:
     files = regular_files(root)
     if not files:
         raise OperationFailedError(f"{node_name} has stored nothing yet; try again later")
-    found = [x for x in files if fnmatchcase(x, pattern) or fnmatchcase(x, f"*/{pattern}")]
+    found = [
+        file for file in files if fnmatchcase(file, pattern) or fnmatchcase(file, f"*/{pattern}")
+    ]
     if not found:
         largest = ", ".join(sorted(files, key=lambda name: -files[name])[:_NAMES_SHOWN])
         raise OperationFailedError(

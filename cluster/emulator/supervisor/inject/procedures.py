@@ -169,7 +169,8 @@ def _crashloop(faults: Faults, fault: Running) -> Operation:
 def _shortage(faults: Faults, fault: Running) -> Operation:
     """Let the kernel refuse all further descriptors, or all further memory."""
     kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
-    lives, processes = faults.lives(fault), _processes(faults, fault)
+    lives = faults.lives(fault)
+    processes = _processes(faults, fault)
     said = {process: process.log.last_lines(LAST_LINES) for process in processes}
     for process in processes:
         # `poll` needs a limit above the number of descriptors that it waits for.
@@ -194,7 +195,11 @@ def _shortage(faults: Faults, fault: Running) -> Operation:
 
 
 def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
-    crashed = [p.node for p in _processes(faults, fault) if p.state is ProcessState.CRASHED]
+    crashed = [
+        process.node
+        for process in _processes(faults, fault)
+        if process.state is ProcessState.CRASHED
+    ]
     yield from faults.revive(fault, {node: lives[node] for node in crashed})
 
 
@@ -227,7 +232,8 @@ def _keep_rules(faults: Faults, fault: Running) -> Operation:
 
 def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     """Return the arguments of the admin verb `fault`."""
-    kind, spec = fault.verb.word, faults.operations.spec
+    kind = fault.verb.word
+    spec = faults.operations.spec
     cuts_power = fault.given.get("effect") == "powercut"
     if (cuts_power or fault.verb.name in spec.kind.needs_power_loss) and not spec.power_loss:
         check_watchable(fault.verb.command, spec.kind)
@@ -247,7 +253,8 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
 
 
 def _flip(faults: Faults, fault: Running) -> Operation:
-    operations, args = faults.operations, _disk_request(faults, fault)
+    operations = faults.operations
+    args = _disk_request(faults, fault)
 
     def flip(node: int) -> Operation:
         directory = operations.spec.node_dir(node)
@@ -265,10 +272,12 @@ def _flip(faults: Faults, fault: Running) -> Operation:
 
 def _disk(faults: Faults, fault: Running) -> Operation:
     """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
-    operations, args = faults.operations, _disk_request(faults, fault)
+    operations = faults.operations
+    args = _disk_request(faults, fault)
     if is_set := bool(fault.given.get("restart")):
         yield from together([_restart_with(faults, node, args) for node in fault.nodes])
-    lives, living = faults.lives(fault), _processes(faults, fault)
+    lives = faults.lives(fault)
+    living = _processes(faults, fault)
     uncut: list[int] = []
 
     def is_gone() -> bool:
@@ -330,7 +339,8 @@ def _disk(faults: Faults, fault: Running) -> Operation:
 
 def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation:
     """Restart a node, which sets a disk fault before its first operation."""
-    operations, path = faults.operations, faults.run_dir / FROM_START.format(node)
+    operations = faults.operations
+    path = faults.run_dir / FROM_START.format(node)
     if operations.spec.on:
         raise UnsupportedFaultError("disk at --restart needs nodes on this machine")
     yield from operations.kill(node)
@@ -346,9 +356,12 @@ def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operati
 
 def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
     """Cut the power of a node, and wait until it has ended. Return which data was lost."""
-    operations, name = faults.operations, fault.names(node)
+    operations = faults.operations
+    name = fault.names(node)
     is_alive = operations.processes[node].alive
-    has_started = not is_alive or any(x.node == node for x in operations.observer.snapshots())
+    has_started = not is_alive or any(
+        snapshot.node == node for snapshot in operations.observer.snapshots()
+    )
     own_files = {node} if operations.spec.kind.has_own_files else set()
     operations.damaged |= own_files  # no other fault may start it before its files are cut
     faults.cutting |= own_files
@@ -387,10 +400,12 @@ def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, 
 
 def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
     """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
-    process, began = operations.processes[node], time.monotonic()
+    process = operations.processes[node]
+    began = time.monotonic()
     if not process.alive:
         return "already down"
-    life, is_killed = process.starts, False
+    life = process.starts
+    is_killed = False
     process.expect_end()
     # To wait for a write of a starting node would move the cut past its recovery.
     is_urgent = operations.is_starting(node) and args["kind"] == "powercut"

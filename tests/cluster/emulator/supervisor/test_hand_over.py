@@ -81,7 +81,7 @@ def test_nodes_that_replay_group_0_are_not_taken_for_nodes_without_logs(change):
     change.logs.clear()
     observer.tell = observer.poll = lambda *_: None
     for rows, leaves in ((leading(900, 5), False), (leading(990, 900), True)):
-        observer.groups_of, members._look_at = lambda _, rows=rows: rows, 0
+        observer.groups_of, members._poll_at = lambda _, rows=rows: rows, 0
         members.step()
         assert bool(members._retiring) == leaves
 

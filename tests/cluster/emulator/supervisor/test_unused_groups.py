@@ -47,7 +47,7 @@ class Growth:
         self.members = Members(spec, operations, None, None)
 
     def ends(self):
-        self.members._look_at = 0
+        self.members._poll_at = 0
         self.members.step()
         return self.members.spec.last_voters == GROWN
 
