@@ -14,16 +14,25 @@ ignored.
 """
 
 import json
-import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import MISSING, Field, asdict, dataclass, field, fields
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, get_args, override
+from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_origin, override
 
 from node.exits import NodeExit, StartError
 from node.hardware import notation
 from node.hardware.machines import Hardware
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
+from node.setting_rules import (
+    Between,
+    InstanceOf,
+    ListOf,
+    Matches,
+    NumberBetween,
+    OneOf,
+    first_problem,
+    plain_type,
+)
 from node.system.channels import Channel, channel_endpoint
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
@@ -77,13 +86,23 @@ ENGINE_GROUPS_MAX: Final = 16
 
 EntryOption = str | int | float | bool
 
-_DEAD_BROKERS: Final = ("listed", "omitted")
 OWNER: Final = "owner"
 EVERYBODY: Final = "all"
 """The values of `open_to` that name no users."""
-_USERS: Final = re.compile(r"[^\s,:]{1,64}(,[^\s,:]{1,64}){0,255}")
-_CLUSTER_ID = re.compile(r"[0-9a-f]{32}")
-_CLUSTER_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}")
+
+NODE_NUMBER: Final = Between(1, NODE_NUMBER_MAX)
+NODE_NUMBERS: Final = ListOf(NODE_NUMBER, "node numbers")
+_TIMER_MS: Final = Between(1, TIMER_MS_MAX)
+_FIRST_PEER_PORT: Final = Between(0, 65_535 - 2)
+"""A node also uses the next two ports."""
+_FIRST_GATEWAY_PORT: Final = Between(0, 65_535 - NODES_MAX)
+"""The port of n1. The other nodes take the following ones."""
+_USERS: Final = Matches(
+    r"[^\s,:]{1,64}(,[^\s,:]{1,64}){0,255}", "`owner`, `all`, or users such as alice,1001"
+)
+_CLUSTER_NAME: Final = Matches(
+    r"[a-z0-9][a-z0-9_-]{0,31}", "valid; use at most 32 of a-z, 0-9, '-' and '_'"
+)
 
 
 class ConfigError(StartError):
@@ -116,10 +135,9 @@ class Timers(NamedTuple):
         )
 
 
-def _setting(default: Any, help: str, metavar: str = "", choices: tuple[str, ...] = ()) -> Any:
-    """Declare a setting with its default and its help text."""
-    words = {"help": help, "metavar": metavar, "choices": choices}
-    return field(default=default, metadata=words)
+def _setting(default: Any, help: str, metavar: str = "") -> Any:
+    """Declare a setting that is also an option of `raftdeck up`, with its default and its help text."""
+    return field(default=default, metadata={"help": help, "metavar": metavar})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,17 +146,20 @@ class NodeSettings:
 
     `ClusterSpec` and `NodeConfig` inherit these fields. The options of `raftdeck up`, the
     environment variables, the settings file and `raftdeck config show` are made from them.
+    The annotation of a field states its valid values (`node.setting_rules`).
     """
 
-    groups: int = _setting(1, "Number of Raft groups that share the keys.", "N")
-    dlog_groups: int = _setting(
+    groups: Annotated[int, Between(1, GROUPS_MAX)] = _setting(
+        1, "Number of Raft groups that share the keys.", "N"
+    )
+    dlog_groups: Annotated[int, Between(0, GROUPS_MAX)] = _setting(
         16, "Additional Raft groups for the partitions of logs. They start when needed.", "N"
     )
-    heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
-    election_ms_min: int = _setting(
+    heartbeat_ms: Annotated[int, _TIMER_MS] = _setting(50, "Heartbeat interval.", "MS")
+    election_ms_min: Annotated[int, _TIMER_MS] = _setting(
         ELECTION_MS[0], "Shortest election timeout; with --etcd, 1000 unless you give one.", "MS"
     )
-    election_ms_max: int = _setting(
+    election_ms_max: Annotated[int, _TIMER_MS] = _setting(
         ELECTION_MS[1], "Longest election timeout; with --etcd, 2000 unless you give one.", "MS"
     )
     keeps_timers: bool = False
@@ -153,66 +174,65 @@ class NodeSettings:
         "Nodes run a PreVote round before they campaign, and do not vote while they hear from a"
         " leader.",
     )
-    append_batches: int = _setting(
+    append_batches: Annotated[int, Between(1, APPEND_BATCHES_MAX)] = _setting(
         APPEND_BATCHES_MAX, "Maximum number of batches in one Append.", "N"
     )
-    wal: SyncPolicy = field(default_factory=SyncPolicy)
-    """How each node writes and syncs its log."""
-    compression: str = _setting(
-        "none",
-        "Compression of new batches. Old batches stay as they are.",
-        choices=tuple(CODECS),
+    wal: Annotated[SyncPolicy, InstanceOf(SyncPolicy, description="a SyncPolicy")] = field(
+        default_factory=SyncPolicy
     )
-    retain_bytes: int = _setting(
+    """How each node writes and syncs its log."""
+    compression: Annotated[str, OneOf(tuple(CODECS))] = _setting(
+        "none", "Compression of new batches. Old batches stay as they are."
+    )
+    retain_bytes: Annotated[int, Between(0, RETAIN_BYTES_MAX)] = _setting(
         0,
         "Keep this many bytes of log before the snapshots, for all groups of a node together. 0: up to one segment.",
         "BYTES",
     )
-    preferred_leader: int = _setting(
+    preferred_leader: Annotated[int, Between(0, NODE_NUMBER_MAX)] = _setting(
         0,
         "Node that leads whenever it is ready. After `node lead`, and in partitions of logs, it waits until the cluster is idle. 0: no preference.",
         "N",
     )
-    retain_s: int = _setting(
+    retain_s: Annotated[int, Between(0, RETAIN_S_MAX)] = _setting(
         0,
         "Keep log entries for S seconds, but at most 1 GiB for all groups of a node together.",
         "S",
     )
-    tcp_port: int = _setting(
+    tcp_port: Annotated[int, _FIRST_PEER_PORT] = _setting(
         0,
         "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.",
         "PORT",
     )
-    open_to: str = _setting(
+    open_to: Annotated[str, _USERS] = _setting(
         OWNER,
         "Who may use the cluster's ports besides you and root: names or ids of users, separated by commas, or `all`. `owner`: nobody else.",
         "USERS",
     )
-    engine: str = _setting(
-        "memory", "Where a node keeps the keys (docs/explanation/engines.md).", choices=ENGINES
+    engine: Annotated[str, OneOf(ENGINES)] = _setting(
+        "memory", "Where a node keeps the keys (docs/explanation/engines.md)."
     )
-    history_bytes: int = _setting(
+    history_bytes: Annotated[int, Between(0, HISTORY_BYTES_MAX)] = _setting(
         0,
         "Keep this much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).",
         "BYTES",
     )
     etcd: bool = False
     """Whether the cluster serves etcd's API (`cluster.services.etcd`)."""
-    etcd_port: int = _setting(
+    etcd_port: Annotated[int, _FIRST_GATEWAY_PORT] = _setting(
         2379, "With --etcd: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
     kafka: bool = False
     """Whether the cluster serves Kafka's API (`cluster.services.kafka`)."""
-    kafka_port: int = _setting(
+    kafka_port: Annotated[int, _FIRST_GATEWAY_PORT] = _setting(
         9092, "With --kafka: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
-    kafka_partitions: int = _setting(
+    kafka_partitions: Annotated[int, Between(1, PARTITIONS_MAX)] = _setting(
         1, "With --kafka: the partitions of a topic that is created without a number.", "N"
     )
-    kafka_dead_brokers: str = _setting(
+    kafka_dead_brokers: Annotated[str, OneOf(("listed", "omitted"))] = _setting(
         "omitted",
         "With --kafka: whether Metadata omits dead, frozen and cut-off brokers, as Kafka does. `listed` hides a hang of librdkafka.",
-        choices=_DEAD_BROKERS,
     )
     strict: bool = _setting(
         True,
@@ -222,7 +242,7 @@ class NodeSettings:
         True,
         "With --etcd or --kafka: use the real server's timers. Otherwise raftdeck's own short ones apply.",
     )
-    failover_ms: int = _setting(
+    failover_ms: Annotated[int, Between(FAILOVER_MS_MIN, BROKER_SESSION_MS, unset=0)] = _setting(
         0,
         "With --etcd or --kafka: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.",
         "MS",
@@ -234,18 +254,16 @@ class NodeSettings:
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
     """
-    recovery: RecoveryMode = _setting(  # noqa: RUF009 - it returns a field
-        "default",
-        "What a node does at its start if its log has a torn tail.",
-        choices=RECOVERY_MODES,
+    recovery: Annotated[RecoveryMode, OneOf(RECOVERY_MODES)] = _setting(  # noqa: RUF009 - it returns a field
+        "default", "What a node does at its start if its log has a torn tail."
     )
-    seed: int = 1
+    seed: Annotated[int, Between(0, (1 << 64) - 1)] = 1
     guests: bool = False
     """Whether the nodes run a user's program. The program itself is never a setting."""
-    latency_ms: float = 0
-    latency_dist: str = "constant"
+    latency_ms: Annotated[float, NumberBetween(0, TIMER_MS_MAX)] = 0
+    latency_dist: Annotated[str, OneOf(LATENCY_DISTS)] = "constant"
     """With `guests`: the mean time of a message between nodes or services, and one of `LATENCY_DISTS`."""
-    server: str = ""
+    server: Annotated[str, Matches(r"[\w.-]{0,32}", "the name of a server")] = ""
     """The name of the real server that the nodes run. It is only a label: the recipe is never a setting."""
     kind_name: str = ""
     """The name of a kind of node that does not come with raftdeck (docs/contributing/add-a-kind.md)."""
@@ -334,38 +352,18 @@ class NodeSettings:
 
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
-        _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
-        # The integer 0 means "not set". The test of the type rejects False and 0.0, which equal 0.
-        if self.failover_ms != 0 or type(self.failover_ms) is not int:
-            _require_int("failover_ms", self.failover_ms, FAILOVER_MS_MIN, BROKER_SESSION_MS)
+        if problem := first_problem(self):
+            raise ConfigError(problem)
+        _check_timer_order(Timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max))
         _check_log_policy(self.wal, self._shortest_timeout_ms())
-        self._check_guests()
-        self._check_hardware()
-        for name in ("slow", "hold", "pre_vote", "guests", "realistic", "keeps_timers"):
-            if type(value := getattr(self, name)) is not bool:
-                raise ConfigError(f"{name}: {value!r} is not true or false")
-        _require_int("append_batches", self.append_batches, 1, APPEND_BATCHES_MAX)
-        _require_int("groups", self.groups, 1, GROUPS_MAX)
-        _require_int("dlog_groups", self.dlog_groups, 0, GROUPS_MAX)
-        _require_int("seed", self.seed, 0, (1 << 64) - 1)
-        _require_int("retain_bytes", self.retain_bytes, 0, RETAIN_BYTES_MAX)
-        _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)
-        # A node also uses the next two ports.
-        _require_int("tcp_port", self.tcp_port, 0, 65_533)
-        if type(self.open_to) is not str or not _USERS.fullmatch(self.open_to):
-            raise ConfigError(
-                f"open_to: {self.open_to!r:.40} is not `owner`, `all`, or users such as alice,1001"
-            )
-        _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
-        _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
-        # These are the ports of n1, and the other nodes take the following ones.
-        _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
-        _require_int("kafka_port", self.kafka_port, 0, 65_535 - NODES_MAX)
-        _require_int("kafka_partitions", self.kafka_partitions, 1, PARTITIONS_MAX)
-        if self.kafka_dead_brokers not in _DEAD_BROKERS:
-            raise ConfigError(
-                f"kafka_dead_brokers: {self.kafka_dead_brokers!r} is not listed or omitted"
-            )
+        try:
+            notation.read_hardware(**notation.texts_of(self))
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
+        self._check_combinations()
+
+    def _check_combinations(self) -> None:
+        """Raise `ConfigError` if settings that are valid alone contradict each other."""
         if self.slow and self.kafka:
             raise ConfigError(
                 "slow: at this pace Kafka's requests time out; use --no-kafka and raftdeck dlog"
@@ -374,44 +372,14 @@ class NodeSettings:
             raise ConfigError(
                 "dlog_groups: Kafka, archive and telemetry need at least one group for logs"
             )
-        if self.engine not in ENGINES:
-            raise ConfigError(f"engine: {self.engine!r} is not one of {', '.join(ENGINES)}")
         if self.engine in DISK_ENGINES and self.groups > ENGINE_GROUPS_MAX:
             raise ConfigError(f"groups: an engine on disk allows at most {ENGINE_GROUPS_MAX}")
         if self.etcd and self.groups > 1:
             raise ConfigError("groups: etcd has one revision for all keys, so it needs one group")
-        if self.compression not in CODECS:
-            raise ConfigError(
-                f"compression: {self.compression!r} is not one of {', '.join(CODECS)}"
-            )
-        if self.recovery not in RECOVERY_MODES:
-            raise ConfigError(f"recovery: {self.recovery!r} is not one of {RECOVERY_MODES}")
 
     def _shortest_timeout_ms(self) -> int:
+        """Return the shortest election timeout with which the node may run, at any pace."""
         return min(self.election_ms_min, self.timers.election_ms_min)
-
-    def _check_hardware(self) -> None:
-        """Raise `ConfigError` unless the settings of the emulated disks, NICs and regions can be parsed."""
-        texts = notation.texts_of(self)
-        for name, text in texts.items():
-            if type(text) is not str:
-                raise ConfigError(f"{name}: expected a str, got {text!r:.40}")
-        try:
-            notation.read_hardware(**texts)
-        except ValueError as error:
-            raise ConfigError(str(error)) from None
-
-    def _check_guests(self) -> None:
-        """Raise `ConfigError` for a wrong setting of nodes that run other programs: latency, server or kind."""
-        if type(self.latency_ms) not in (int, float) or not 0 <= self.latency_ms <= TIMER_MS_MAX:
-            raise ConfigError(f"latency_ms: {self.latency_ms!r} is not from 0 to {TIMER_MS_MAX}")
-        if self.latency_dist not in LATENCY_DISTS:
-            known = ", ".join(LATENCY_DISTS)
-            raise ConfigError(f"latency_dist: {self.latency_dist!r} is not one of {known}")
-        if type(self.server) is not str or not re.fullmatch(r"[\w.-]{0,32}", self.server):
-            raise ConfigError(f"server: {self.server!r:.40} is not the name of a server")
-        if type(self.kind_name) is not str:
-            raise ConfigError(f"kind_name: expected a str, got {self.kind_name!r:.40}")
 
     @property
     def nodes_max(self) -> int:
@@ -435,60 +403,49 @@ class NodeSettings:
 
     def shared_settings(self) -> dict[str, Any]:
         """Return the fields of this class by name."""
-        return {each.name: getattr(self, each.name) for each in fields(NodeSettings)}
+        return {setting.name: getattr(self, setting.name) for setting in fields(NodeSettings)}
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig(NodeSettings):
     """Everything that a node must know before it opens a file or a socket."""
 
-    cluster_id: str
+    cluster_id: Annotated[str, Matches(r"[0-9a-f]{32}", "32 hexadecimal digits")]
     """32 hexadecimal digits: 16 random bytes from the creation of the cluster."""
-    cluster_name: str
-    node: int
+    cluster_name: Annotated[str, _CLUSTER_NAME]
+    node: Annotated[int, NODE_NUMBER]
     voters: tuple[int, ...]
     """The first voters of the cluster, also for a node that joins later. The log has all changes."""
     run_dir: Path
     data_dir: Path
     entry_options: Mapping[str, EntryOption] = field(default_factory=dict)
-    """Options for a program that replaces `python -m node`. raftdeck itself uses none."""
-    sync_delay_us: int = field(default=0, kw_only=True)
+    """Arguments for a program that replaces `python -m node`, such as the wrapper of a user's program or of a server."""
+    sync_delay_us: Annotated[int, Between(0, 1000 * TIMER_MS_MAX)] = field(default=0, kw_only=True)
     """Added to every sync of the logs and snapshots, as on a slower disk."""
-    tempo: str = field(default="", kw_only=True)
+    tempo: Annotated[str, OneOf(get_args(Tempo), unset="")] = field(default="", kw_only=True)
     """The `Tempo` to which the knob `slow` has changed the node; empty: as `slow` says."""
-    tuned_timers: tuple[int, ...] = field(default=(), kw_only=True)
+    tuned_timers: Annotated[
+        tuple[int, ...], ListOf(_TIMER_MS, f"timers from 1 to {TIMER_MS_MAX} ms")
+    ] = field(default=(), kw_only=True)
     """The `Timers` that knobs have set; empty: none. The first ones stay in their fields, because leases depend on them."""
     exact_timeouts: bool = field(default=False, kw_only=True)
     """Whether the knob `stretch` is off."""
-    kept_bytes: int = field(default=0, kw_only=True)
+    kept_bytes: Annotated[int, Between(0, RETAIN_BYTES_MAX)] = field(default=0, kw_only=True)
     """The knob of this name; 0: its default."""
-    leader_nodes: tuple[int, ...] = field(default=(), kw_only=True)
+    leader_nodes: Annotated[tuple[int, ...], NODE_NUMBERS] = field(default=(), kw_only=True)
     """The nodes that the knob `leader_region` names."""
 
     def __post_init__(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
-        if not _CLUSTER_ID.fullmatch(self.cluster_id):
-            raise ConfigError("cluster_id: expected 32 hexadecimal digits")
-        if not _CLUSTER_NAME.fullmatch(self.cluster_name):
-            raise ConfigError(
-                f"cluster_name: {self.cluster_name!r} is not valid; use at most 32 of a-z, 0-9,"
-                " '-' and '_'"
-            )
         check_members(self.voters, self.nodes_max)
-        _require_int("node", self.node, 1, NODE_NUMBER_MAX)
-        _require_int("sync_delay_us", self.sync_delay_us, 0, 1000 * TIMER_MS_MAX)
-        if self.tempo not in ("", *get_args(Tempo)):
-            raise ConfigError(f"tempo: {self.tempo!r:.40} is none of {', '.join(get_args(Tempo))}")
-        _require_int("kept_bytes", self.kept_bytes, 0, RETAIN_BYTES_MAX)
-        object.__setattr__(self, "tuned_timers", tuple(self.tuned_timers))  # JSON has a list
-        object.__setattr__(self, "leader_nodes", tuple(self.leader_nodes))
-        for node in self.leader_nodes:
-            _require_int("leader_nodes", node, 1, NODE_NUMBER_MAX)
-        if self.tuned_timers:
-            if len(self.tuned_timers) != len(Timers._fields):
-                raise ConfigError(f"tuned_timers: expected {', '.join(Timers._fields)}")
-            _check_timers(*self.tuned_timers)
+        if self.tuned_timers and len(self.tuned_timers) != len(Timers._fields):
+            raise ConfigError(f"tuned_timers: expected {', '.join(Timers._fields)}")
         self.check()
+        # The supervisor sends these two as lists.
+        object.__setattr__(self, "tuned_timers", tuple(self.tuned_timers))
+        object.__setattr__(self, "leader_nodes", tuple(self.leader_nodes))
+        if self.tuned_timers:
+            _check_timer_order(Timers(*self.tuned_timers))
         for name, path in (("run_dir", self.run_dir), ("data_dir", self.data_dir)):
             if not path.is_absolute():
                 raise ConfigError(f"{name}: {str(path)!r} must be an absolute path")
@@ -537,7 +494,7 @@ class NodeConfig(NodeSettings):
         if not isinstance(document, dict):
             raise ConfigError("expected a JSON object")
         _check_format(document.pop("format", None))
-        return cls(**_typed_fields(document))
+        return cls(**_decode_fields(document))
 
     @classmethod
     def load(cls, path: Path) -> NodeConfig:
@@ -566,46 +523,40 @@ def _check_format(version: object) -> None:
         )
 
 
-def _typed_fields(document: dict[str, Any]) -> dict[str, Any]:
-    """Convert the JSON values to the types of the fields. Refuse unknown and missing keys and wrong types."""
-    known = {spec.name for spec in fields(NodeConfig)}
-    if unknown := sorted(document.keys() - known):
-        raise ConfigError(f"unknown key {unknown[0]!r}; choose from: {', '.join(sorted(known))}")
-    required = {"cluster_id", "cluster_name", "node", "voters", "run_dir", "data_dir"}
-    if missing := sorted(required - document.keys()):
-        raise ConfigError(f"missing key {missing[0]!r}")
-    for name, kind in _JSON_TYPES.items():
-        if name in document and not isinstance(document[name], kind):
-            raise ConfigError(f"{name}: {document[name]!r} has the wrong type")
-    typed = dict(document)
-    typed["voters"] = tuple(document["voters"])
-    typed["run_dir"] = Path(document["run_dir"])
-    typed["data_dir"] = Path(document["data_dir"])
-    if "wal" in document:
-        typed["wal"] = policy_from(document["wal"])
-    return typed
+def _decode_fields(document: dict[str, Any]) -> dict[str, Any]:
+    """Turn a JSON object into the arguments of `NodeConfig`. Refuse unknown and missing keys."""
+    declared = {setting.name: setting for setting in fields(NodeConfig)}
+    if unknown := sorted(document.keys() - declared.keys()):
+        raise ConfigError(f"unknown key {unknown[0]!r}; choose from: {', '.join(sorted(declared))}")
+    for name, setting in sorted(declared.items()):
+        is_required = setting.default is MISSING and setting.default_factory is MISSING
+        if is_required and name not in document:
+            raise ConfigError(f"missing key {name!r}")
+    return {name: decode_setting(declared[name], value) for name, value in document.items()}
 
 
-_JSON_TYPES: Final[dict[str, type]] = {
-    "cluster_id": str,
-    "cluster_name": str,
-    "voters": list,
-    "tuned_timers": list,
-    "exact_timeouts": bool,
-    "leader_nodes": list,
-    "run_dir": str,
-    "data_dir": str,
-    "wal": dict,
-    "compression": str,
-    "etcd": bool,
-    "kafka": bool,
-    "strict": bool,
-    "archive": bool,
-    "telemetry": bool,
-    "power_loss": bool,
-    "recovery": str,
-    "entry_options": dict,
-}
+def decode_setting(setting: Field[Any], value: object) -> object:
+    """Convert a JSON value to the declared type of a setting, if JSON lacks that type. Raises `ConfigError`.
+
+    The constructor of the settings checks the converted value.
+    """
+    declared = plain_type(setting)
+    if declared is Path:
+        return Path(_require_json_type(setting.name, value, str, "a string"))
+    if declared is SyncPolicy:
+        return policy_from(_require_json_type(setting.name, value, dict, "an object"))
+    if get_origin(declared) is tuple:
+        return tuple(_require_json_type(setting.name, value, list, "a list"))
+    if get_origin(declared) is Mapping:
+        return _require_json_type(setting.name, value, dict, "an object")
+    return value
+
+
+def _require_json_type[T](name: str, value: object, expected: type[T], description: str) -> T:
+    """Return the value of the key `name` if it has the expected type. Otherwise raise `ConfigError`."""
+    if not isinstance(value, expected):
+        raise ConfigError(f"{name}: {value!r:.40} has the wrong type; expected {description}")
+    return value
 
 
 def user_ids(open_to: str) -> dict[str, int | None]:
@@ -648,30 +599,23 @@ def policy_from(document: Mapping[str, Any]) -> SyncPolicy:
         raise ConfigError(f"wal: {error}") from None
 
 
-def _require_int(name: str, value: object, low: int, high: int) -> None:
-    if type(value) is not int or not low <= value <= high:
-        raise ConfigError(f"{name}: expected an integer from {low} to {high}, got {value!r}")
-
-
 def check_members(voters: tuple[int, ...], most: int = NODES_MAX) -> None:
     """Raise ConfigError unless these can be the voters of a group."""
     if not 1 <= len(voters) <= most:
         raise ConfigError(f"voters: expected 1 to {most} voters, got {len(voters)}")
     for voter in voters:
-        _require_int("voters", voter, 1, NODE_NUMBER_MAX)
+        if problem := NODE_NUMBER.problem(voter):
+            raise ConfigError(f"voters: {problem}")
     if len(set(voters)) != len(voters):
         raise ConfigError(f"voters: {list(voters)} names a node twice")
 
 
-def _check_timers(heartbeat_ms: int, election_ms_min: int, election_ms_max: int) -> None:
-    """Raise `ConfigError` unless each timer is in range, and heartbeat < minimum timeout <= maximum timeout."""
-    _require_int("heartbeat_ms", heartbeat_ms, 1, TIMER_MS_MAX)
-    _require_int("election_ms_min", election_ms_min, 1, TIMER_MS_MAX)
-    _require_int("election_ms_max", election_ms_max, 1, TIMER_MS_MAX)
-    if not heartbeat_ms < election_ms_min <= election_ms_max:
+def _check_timer_order(timers: Timers) -> None:
+    """Raise `ConfigError` unless heartbeat < minimum timeout <= maximum timeout."""
+    if not timers.heartbeat_ms < timers.election_ms_min <= timers.election_ms_max:
         raise ConfigError(
             "timers: expected heartbeat_ms < election_ms_min <= election_ms_max, got"
-            f" {heartbeat_ms}, {election_ms_min}, {election_ms_max}"
+            f" {timers.heartbeat_ms}, {timers.election_ms_min}, {timers.election_ms_max}"
         )
 
 

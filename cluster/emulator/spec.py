@@ -21,7 +21,7 @@ import shlex
 from dataclasses import KW_ONLY, asdict, dataclass, field, fields, replace
 from pathlib import Path
 from random import SystemRandom
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from cluster.common.exits import (
     CommandError,
@@ -37,10 +37,18 @@ from cluster.emulator.kind.declared import DeclaredFault
 from cluster.emulator.kind.names import DEFAULT_KIND, kind_of
 from cluster.emulator.kind.parts import Part, describe_sizes
 from cluster.emulator.kind.protocol import FREE_SETTINGS, NodeKind
-from node.config import ConfigError, NodeConfig, NodeSettings, policy_document, policy_from
+from node.config import (
+    NODE_NUMBER_MAX,
+    NODE_NUMBERS,
+    ConfigError,
+    NodeConfig,
+    NodeSettings,
+    decode_setting,
+    policy_document,
+)
+from node.setting_rules import Between, InstanceOf, Matches, Rule, first_problem
 from wal.arguments import expand_home
 from wal.common import extras
-from wal.policy import SyncPolicy
 
 KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
@@ -56,19 +64,13 @@ RECORDING_BYTES_MAX: Final = 16 << 30
 
 _IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options", "has_had_learners"})
 """Earlier versions stored these. The module was run as a node, and is never run now."""
-_LENIENT: Final = ("strict", "realistic", "kafka_dead_brokers")
-"""Not read up to version 6."""
-_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters", "learners")
+_UNREAD_UP_TO_FORMAT_6: Final = ("strict", "realistic", "kafka_dead_brokers")
+"""Those formats do not tell whether the user chose these values."""
+_MEMBERSHIP: Final = ("members", "leaving", "last_node", "last_voters", "learners")
+"""The settings that the supervisor changes while the cluster runs."""
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
-_TYPES: Final = (
-    (("name", "cluster_id", "compression", "metrics", "workload", "kind_name"), str, "a text"),
-    (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
-    (SERVICES, bool, "true or false"),
-    (("members", "leaving", "last_voters", "learners"), (tuple, list), "a list of node numbers"),
-    (("data_dir",), (str, os.PathLike), "a path"),
-    (("wal",), SyncPolicy, "a SyncPolicy"),
-)
-"""The fields whose other checks do not test the type."""
+"""The settings that must match those in an existing data directory."""
+_PORT: Final = Between(0, 65_535)
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
 _ADDRESS = re.compile(r"(?:([A-Za-z0-9.-]{1,253}):)?([0-9]{1,9})")
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
@@ -83,20 +85,20 @@ class ClusterSpec(NodeSettings):
     """
 
     name: str
-    data_dir: Path
+    data_dir: Annotated[Path, InstanceOf(str, os.PathLike, description="a path")]
     """A string is accepted, too."""
     nodes: int = 3
     """How many nodes the cluster had at its beginning."""
-    members: tuple[int, ...] = ()
+    members: Annotated[tuple[int, ...], NODE_NUMBERS] = ()
     """The nodes that it has now, if they have changed. Only the supervisor writes this and the next two."""
-    leaving: tuple[int, ...] = ()
+    leaving: Annotated[tuple[int, ...], NODE_NUMBERS] = ()
     """Members that shall leave."""
-    last_node: int = 0
+    last_node: Annotated[int, Between(0, NODE_NUMBER_MAX)] = 0
     """The highest number that a node has had. Numbers are never used again."""
     cluster_id: str = field(default_factory=lambda: os.urandom(16).hex())
-    stop_timeout_ms: int = 5_000
+    stop_timeout_ms: Annotated[int, Between(1, STOP_TIMEOUT_MS_MAX)] = 5_000
     """Maximum time for a clean stop. Then the node is killed."""
-    recording_bytes: int = 64 << 20
+    recording_bytes: Annotated[int, Between(0, RECORDING_BYTES_MAX)] = 64 << 20
     """Maximum size of the recording in the data directory (`cluster.emulator.recording.writer`); 0: none."""
     metrics: str = ""
     """Where the cluster serves metrics for Prometheus: "PORT" or "HOST:PORT"; "": nowhere."""
@@ -105,73 +107,64 @@ class ClusterSpec(NodeSettings):
     is_scratch: bool = False
     """With `on`: whether the hosts delete the nodes' data when the cluster ends. For tests and benches."""
     _: KW_ONLY
-    workload: str = ""
+    workload: Annotated[str, Matches(r"[a-z-]{0,32}", "the name of a workload")] = ""
     """With `guests`: the name of the workload that runs as long as the cluster; "": none."""
-    workload_rate: int = 10
+    workload_rate: Annotated[int, Between(1, 1_000_000)] = 10
     """Its operations per second. The default is slow enough to follow on the page of messages."""
-    start_timeout_ms: int = 30_000
+    start_timeout_ms: Annotated[int, Between(1, 180_000)] = 30_000
     """With `server`: how long it may take to become ready. Its recipe sets this, and `stop_timeout_ms`."""
     parts: tuple[Part, ...] = ()
     """With `server`: the parts of the system. Its recipe sets this."""
     declared: tuple[DeclaredFault, ...] = ()
     """With `server`: the faults that its recipe declares."""
-    last_voters: tuple[int, ...] = ()
+    last_voters: Annotated[tuple[int, ...], NODE_NUMBERS] = ()
     """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
     Only the supervisor writes this."""
-    learners: tuple[int, ...] = ()
+    learners: Annotated[tuple[int, ...], NODE_NUMBERS] = ()
     """The members that get the log and do not vote. Only the supervisor writes this."""
     registry: bool = False
     """Whether the cluster serves Confluent's REST API for its schemas."""
-    registry_port: int = SERVICE_PORTS["registry"]
+    registry_port: Annotated[int, _PORT] = SERVICE_PORTS["registry"]
     """Its port on 127.0.0.1; 0: any free port."""
     flight: bool = False
     """Whether the cluster serves Arrow Flight for its logs and for queries."""
-    flight_port: int = SERVICE_PORTS["flight"]
+    flight_port: Annotated[int, _PORT] = SERVICE_PORTS["flight"]
     """Its port on 127.0.0.1; 0: any free port."""
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `UsageError`."""
-        self._check_types()
-        if not self.members:  # as in a restored cluster
+        if problem := first_problem(self):
+            raise UsageError(problem)
+        if not self.members:  # a restored cluster begins again with its first nodes
             object.__setattr__(self, "last_voters", ())
         self._check_learners()
         check_name(self.name)
-        _require("nodes", self.nodes, 1, self.kind.nodes_max)
-        _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
-        _require("recording_bytes", self.recording_bytes, 0, RECORDING_BYTES_MAX)
-        if not re.fullmatch(r"[a-z-]{0,32}", self.workload):
-            raise UsageError(f"workload: {self.workload!r:.40} is not the name of a workload")
-        _require("workload_rate", self.workload_rate, 1, 1_000_000)
-        _require("start_timeout_ms", self.start_timeout_ms, 1, 180_000)
-        if self.on and self.kind is not DEFAULT_KIND:
-            raise UsageError(f"--on: {self.kind.title} runs only on this machine")
-        if self.metrics != "":
-            _require("metrics: port", self.metrics_address[1], 0, 65_535)
-        if self.on != "":
-            check_on(self.on)
-            # Ray's own ports are below 20,000, and Linux gives those from 32,768 to outgoing connections.
-            object.__setattr__(
-                self, "tcp_port", self.tcp_port or 20_000 + SystemRandom().randrange(12_000)
-            )
-            _require("tcp_port", self.tcp_port, 1, 65_000)
-        # Processes with another working directory use it, and get it as JSON.
-        object.__setattr__(self, "data_dir", Path(expand_home(self.data_dir)).absolute())
+        _require("nodes", self.nodes, Between(1, self.kind.nodes_max))
+        if self.metrics:
+            _, metrics_port = self.metrics_address
+            _require("metrics: port", metrics_port, _PORT)
+        if self.on:
+            self._prepare_for_hosts()
+        object.__setattr__(self, "data_dir", _absolute_data_dir(self.data_dir))
         try:
-            str(self.data_dir).encode()
-        except UnicodeEncodeError:
-            text = (
-                f"data directory {str(self.data_dir)!r}: the path contains bytes that are not"
-                " valid text"
-            )
-            raise UsageError(f"{text}; use another directory") from None
-        try:
-            self.node_config(1, Path("/"))
+            self.node_config(1, Path("/"))  # its constructor checks how the nodes' settings combine
         except ConfigError as error:
             raise UsageError(str(error)) from None
         self._check_kind()
         self._check_services()
 
+    def _prepare_for_hosts(self) -> None:
+        """Check `on`, and choose a TCP port if there is none: nodes on different hosts need one."""
+        if self.kind is not DEFAULT_KIND:
+            raise UsageError(f"--on: {self.kind.title} runs only on this machine")
+        check_on(self.on)
+        if not self.tcp_port:
+            # Ray's own ports are below 20,000, and Linux gives those from 32,768 to outgoing connections.
+            object.__setattr__(self, "tcp_port", SystemRandom().randrange(20_000, 32_000))
+        _require("tcp_port", self.tcp_port, Between(1, 65_000))
+
     def _check_learners(self) -> None:
+        """Raise `UsageError` unless every learner is a member, and at least one member votes."""
         if not self.learners:
             return
         if not all(node in self.members for node in self.learners) or not self.wanted_voters:
@@ -181,8 +174,7 @@ class ClusterSpec(NodeSettings):
             )
 
     def _check_services(self) -> None:
-        for name in SERVICES:
-            _require(f"{name}_port", getattr(self, f"{name}_port"), 0, 65_535)
+        """Raise `UsageError` if these nodes cannot support the registry or Flight."""
         if self.services and self.kind.lacks("clients"):
             text = f"it needs raftdeck's own nodes, and this cluster runs {self.kind.title}"
             raise UsageError(f"{self.services[0]}: {text}")
@@ -190,17 +182,12 @@ class ClusterSpec(NodeSettings):
             raise UsageError("dlog_groups: Flight needs at least one group for logs")
 
     def _check_kind(self) -> None:
-        kind, defaults = self.kind, NodeSettings()
-        for name in (one.name for one in fields(NodeSettings)):
-            is_free = name in kind.settings or name in FREE_SETTINGS
-            if not is_free and getattr(self, name) != getattr(defaults, name):
+        """Raise `UsageError` if a setting that this kind of node does not offer differs from its default."""
+        kind = self.kind
+        for name, default in NodeSettings().shared_settings().items():
+            is_offered = name in kind.settings or name in FREE_SETTINGS
+            if not is_offered and getattr(self, name) != default:
                 raise UsageError(f"{name}: {kind.refused_settings.get(name, kind.not_offered)}")
-
-    def _check_types(self) -> None:
-        for names, kind, wanted in _TYPES:
-            for name in names:
-                if not isinstance(value := getattr(self, name), kind):
-                    raise UsageError(f"{name}: {value!r:.40} is not {wanted}")
 
     @property
     def kind(self) -> NodeKind:
@@ -215,7 +202,9 @@ class ClusterSpec(NodeSettings):
     @property
     def wanted_voters(self) -> tuple[int, ...]:
         """The nodes that vote when the present membership change is complete."""
-        return tuple(x for x in self.node_ids if x not in self.leaving and x not in self.learners)
+        return tuple(
+            node for node in self.node_ids if node not in self.leaving and node not in self.learners
+        )
 
     @property
     def wanted_learners(self) -> tuple[int, ...]:
@@ -296,8 +285,12 @@ class ClusterSpec(NodeSettings):
                     " update raftdeck",
                 )
             if type(version) is int and version <= 6:
-                document = {name: x for name, x in document.items() if name not in _LENIENT}
-            return cls(data_dir=data_dir, **_typed(document))
+                document = {
+                    name: value
+                    for name, value in document.items()
+                    if name not in _UNREAD_UP_TO_FORMAT_6
+                }
+            return cls(data_dir=data_dir, **_decode_fields(document))
         except ConfigError as error:
             raise UsageError(str(error)) from None
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
@@ -343,39 +336,15 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
 
     A directory of an earlier release durably gets `SPEC_FORMAT`, so call this before a node can write to it.
     """
-    found = load_spec(spec.data_dir)
-    if found is None:
-        names = {path.name for path in spec.data_dir.iterdir()} - _OWN_FILES
-        if others := sorted(name for name in names if not _LEFTOVER.fullmatch(name)):
-            raise UsageError(
-                f"data directory {spec.data_dir}: holds {others[0]!r} and no {SPEC_FILE};"
-                " give --data an empty directory, or one that raftdeck made",
-            )
+    stored = load_spec(spec.data_dir)
+    if stored is None:
+        _check_empty(spec.data_dir)
     else:
-        if bool(found.on) != bool(spec.on):
-            where = (
-                f"the hosts of Ray; add --on {found.on}"
-                if found.on
-                else "this machine; leave out --on"
-            )
-            raise UsageError(f"data directory {spec.data_dir}: its nodes are on {where}")
-        if found.kind is not spec.kind:
-            ran = f"its nodes ran {found.kind.title}; {found.kind.start_advice}"
-            raise UsageError(f"data directory {spec.data_dir}: {ran}")
-        if found.server == spec.server:
-            _check_same_parts(found, spec)
-        for name in _FIXED:
-            if (there := getattr(found, name)) != getattr(spec, name):
-                tune = f"start it without --engine, then run: raftdeck tune --engine {spec.engine}; or "
-                raise UsageError(
-                    f"data directory {spec.data_dir}: holds a cluster with {name} = {there}, not"
-                    f" {getattr(spec, name)}; {tune if name == 'engine' else ''}continue with {name} = {there}, or use another"
-                    " directory, or remove this cluster with: raftdeck rm"
-                    f" {shlex.quote(str(spec.data_dir))}",
-                )
-        spec = replace(spec, **{name: getattr(found, name) for name in _OF_MEMBERS})
+        _check_same_nodes(stored, spec)
+        _check_fixed_settings(stored, spec)
+        spec = replace(spec, **{name: getattr(stored, name) for name in _MEMBERSHIP})
     try:
-        _store(spec, found)
+        _store(spec, stored)
     except OSError as error:
         raise UnfitEnvironmentError(
             f"{spec.data_dir / SPEC_FILE}: {error.strerror}; no node starts until it is written;"
@@ -384,56 +353,110 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
     return spec
 
 
-def _check_same_parts(found: ClusterSpec, spec: ClusterSpec) -> None:
-    """A node of one part must never start on the files of another."""
-    there, wanted = describe_sizes(found.parts), describe_sizes(spec.parts)
-    if there != wanted:
+def _check_empty(data_dir: Path) -> None:
+    """Raise `UsageError` if a directory without `CLUSTER.json` has files that raftdeck did not make."""
+    for name in sorted(path.name for path in data_dir.iterdir()):
+        if name not in _OWN_FILES and not _LEFTOVER.fullmatch(name):
+            raise UsageError(
+                f"data directory {data_dir}: holds {name!r} and no {SPEC_FILE};"
+                " give --data an empty directory, or one that raftdeck made",
+            )
+
+
+def _check_same_nodes(stored: ClusterSpec, spec: ClusterSpec) -> None:
+    """Raise `UsageError` if the stored cluster's nodes ran in another place, or were of another kind."""
+    directory = f"data directory {spec.data_dir}"
+    if stored.on and not spec.on:
+        raise UsageError(f"{directory}: its nodes are on the hosts of Ray; add --on {stored.on}")
+    if spec.on and not stored.on:
+        raise UsageError(f"{directory}: its nodes are on this machine; leave out --on")
+    if stored.kind is not spec.kind:
         raise UsageError(
-            f"data directory {spec.data_dir}: holds a cluster with {there or 'no parts'}, but the"
-            f" recipe has {wanted or 'no parts'}; choose another --name or --data, or remove this"
+            f"{directory}: its nodes ran {stored.kind.title}; {stored.kind.start_advice}"
+        )
+    if stored.server == spec.server:
+        _check_same_parts(stored, spec)
+
+
+def _check_fixed_settings(stored: ClusterSpec, spec: ClusterSpec) -> None:
+    """Raise `UsageError` if `spec` changes a setting that the data directory has fixed."""
+    for name in _FIXED:
+        stored_value = getattr(stored, name)
+        wanted_value = getattr(spec, name)
+        if stored_value == wanted_value:
+            continue
+        advice = (
+            f"continue with {name} = {stored_value}, or use another directory, or remove this"
+            f" cluster with: raftdeck rm {shlex.quote(str(spec.data_dir))}"
+        )
+        if name == "engine":
+            advice = f"start it without --engine, then run: raftdeck tune --engine {spec.engine}; or {advice}"
+        raise UsageError(
+            f"data directory {spec.data_dir}: holds a cluster with {name} = {stored_value}, not"
+            f" {wanted_value}; {advice}"
+        )
+
+
+def _check_same_parts(stored: ClusterSpec, spec: ClusterSpec) -> None:
+    """Raise `UsageError` if the recipe's parts have changed: a node must never start on the files of another part."""
+    stored_sizes = describe_sizes(stored.parts)
+    wanted_sizes = describe_sizes(spec.parts)
+    if stored_sizes != wanted_sizes:
+        raise UsageError(
+            f"data directory {spec.data_dir}: holds a cluster with {stored_sizes or 'no parts'}, but the"
+            f" recipe has {wanted_sizes or 'no parts'}; choose another --name or --data, or remove this"
             f" cluster with: raftdeck rm {shlex.quote(str(spec.data_dir))}"
         )
 
 
-def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
-    """Write nothing if nothing has changed, so that a cluster can start on a full disk."""
+def _store(spec: ClusterSpec, stored: ClusterSpec | None) -> None:
+    """Write `CLUSTER.json`, but only if it has changed, so that a cluster can start on a full disk."""
     from node.identity import write_atomically
 
     # Each start takes the actions from the recipe.
-    spec = replace(spec, declared=tuple(one for one in spec.declared if not one.is_action))
+    spec = replace(spec, declared=tuple(fault for fault in spec.declared if not fault.is_action))
     path = spec.data_dir / SPEC_FILE
-    if found != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
+    if stored != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
         write_atomically(path, spec.to_json())
-    if found is None and spec.on:  # so a missing file always means a lost one
+    if stored is None and spec.on:  # so a missing file always means a lost one
         write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")
 
 
-def _typed(document: dict[str, Any]) -> dict[str, Any]:
-    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
-    if unknown := sorted(document.keys() - known - _IGNORED):
+def _decode_fields(document: dict[str, Any]) -> dict[str, Any]:
+    """Turn the JSON object of `CLUSTER.json` into the arguments of `ClusterSpec`. Refuse unknown keys."""
+    settings = {setting.name: setting for setting in fields(ClusterSpec)}
+    del settings["data_dir"]
+    if unknown := sorted(document.keys() - settings.keys() - _IGNORED):
         raise UsageError(f"unknown key {unknown[0]!r}")
-    typed = {name: value for name, value in document.items() if name in known}
-    for name in ("members", "leaving", "last_voters", "learners"):
-        if name in typed:
-            typed[name] = _node_numbers(name, typed[name])
-    if typed.get("members"):  # in an earlier version, the groups for logs have missed that change
-        typed.setdefault("dlog_groups", 0)
-    for name, kind in (("parts", tuple[Part, ...]), ("declared", tuple[DeclaredFault, ...])):
-        if name in document:
-            import msgspec
+    arguments: dict[str, Any] = {}
+    for name, value in document.items():
+        if name in ("parts", "declared"):
+            import msgspec  # slow to load
 
-            typed[name] = msgspec.convert(document[name], kind)
-    if "wal" in document:
-        typed["wal"] = policy_from(document["wal"])
-    return typed
-
-
-def _node_numbers(name: str, value: object) -> tuple[int, ...]:
-    if not isinstance(value, list) or not all(type(node) is int and node > 0 for node in value):
-        raise UsageError(f"{name}: expected a list of node numbers")
-    return tuple(value)
+            arguments[name] = msgspec.convert(value, settings[name].type)
+        elif name not in _IGNORED:
+            arguments[name] = decode_setting(settings[name], value)
+    # A file without `dlog_groups` is from a release that did not tell those groups of membership
+    # changes. If the members have changed, such groups would start with the wrong voters.
+    if arguments.get("members"):
+        arguments.setdefault("dlog_groups", 0)
+    return arguments
 
 
-def _require(name: str, value: object, low: int, high: int) -> None:
-    if type(value) is not int or not low <= value <= high:
-        raise UsageError(f"{name}: expected an integer from {low} to {high}, got {value!r}")
+def _absolute_data_dir(given: Path) -> Path:
+    """Return the data directory as other processes need it: absolute, and encodable as JSON. Raises `UsageError`."""
+    data_dir = Path(expand_home(given)).absolute()
+    try:
+        str(data_dir).encode()
+    except UnicodeEncodeError:
+        raise UsageError(
+            f"data directory {str(data_dir)!r}: the path contains bytes that are not"
+            " valid text; use another directory"
+        ) from None
+    return data_dir
+
+
+def _require(name: str, value: object, rule: Rule) -> None:
+    """Raise `UsageError` unless a value follows a rule that depends on other settings."""
+    if problem := rule.problem(value):
+        raise UsageError(f"{name}: {problem}")

@@ -73,7 +73,7 @@ def test_a_configuration_file_names_itself_in_errors(tmp_path):
         ({"entry_options": {"a": [1]}}, "plain value"),
         ({"entry_options": {str(x): x for x in range(999)}}, "options, got 999"),
         ({"pre_vote": "no"}, "not true or false"),
-        ({"kafka_dead_brokers": "hidden"}, "listed or omitted"),
+        ({"kafka_dead_brokers": "hidden"}, "is not one of listed, omitted"),
         ({"kafka": True, "dlog_groups": 0}, "one group for logs"),
         ({"etcd": True, "groups": 2}, "one revision for all keys"),
         ({"engine": "steam"}, "engine: 'steam' is not one of"),
@@ -83,8 +83,12 @@ def test_a_configuration_file_names_itself_in_errors(tmp_path):
         ({"latency_ms": -1}, "latency_ms: -1 is not from 0"),
         ({"latency_dist": "odd"}, "latency_dist: 'odd' is not one of"),
         ({"server": "../etcd"}, "not the name of a server"),
-        ({"tempo": "presto"}, "tempo: 'presto' is none of"),
+        ({"tempo": "presto"}, "tempo: 'presto' is not one of fast, patient, slow"),
         ({"tuned_timers": (50,)}, "tuned_timers: expected"),
+        ({"tuned_timers": (50, 0, 300)}, "tuned_timers: expected a list of timers from 1 to"),
+        ({"leader_nodes": (0,)}, "leader_nodes: expected a list of node numbers"),
+        ({"failover_ms": False}, "failover_ms: expected an integer from 100"),
+        ({"power_loss": "no"}, "power_loss: 'no' is not true or false"),
     ],
 )
 def test_a_contradictory_configuration_is_refused(changes, text):

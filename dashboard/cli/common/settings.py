@@ -18,6 +18,7 @@ from cluster.common.text.suggestions import did_you_mean
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from dashboard.cli.common.options import CLUSTER_SETTING, Decorator, Setting, all_of, option_of
 from node.config import NodeSettings
+from node.setting_rules import choices_of
 from wal.common.quantities import read_whole, unit_in_name
 from wal.policy import Prepare, SyncPolicy
 
@@ -37,7 +38,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("nodes", int, "How many nodes, 1 to 15; with --bin, to 25.", "3", "N"),
     *(
         Setting(
-            each.name, type(each.default), default=str(each.default).lower() or "none", **each.metadata
+            each.name, type(each.default), default=str(each.default).lower() or "none",
+            choices=choices_of(each), **each.metadata
         )
         for each in fields(NodeSettings)
         if each.metadata
