@@ -56,11 +56,14 @@ class MessageLog:
     """The records of one cluster. Times are Unix time in microseconds."""
 
     def __init__(
-        self, fault_text: Callable[[int], str] = str, describe: Describe = describe_raft
+        self,
+        fault_text: Callable[[int], str] = str,
+        describe: Describe = describe_raft,
+        on_rare: Callable[[MessageRecord], None] = lambda _: None,
     ) -> None:
         """`fault_text` names a fault by its number."""
         self.version = 0
-        self.on_rare: Callable[[MessageRecord], None] = lambda _: None
+        self.on_rare = on_rare
         """Gets each new rare record once, before its fate is known."""
         self.reported_us: dict[int, int] = {}
         """For each node, the time up to which it has reported everything."""

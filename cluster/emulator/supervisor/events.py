@@ -27,9 +27,10 @@ class EventLog:
     def __init__(self) -> None:
         self._events: deque[Event] = deque(maxlen=EVENTS_KEPT_MAX)
         self._steps: dict[int, str] = {}
+        """By node: the scenario's step that is acting on it."""
         self._sequence = 0
         self.is_shutting_down = False
-        """From then on, the supervisor itself stops the nodes. It does not know who has sent it the signal."""
+        """While this is set, every event has the cause "system": the supervisor stops the nodes, and does not know who asked."""
 
     @property
     def sequence(self) -> int:
@@ -79,12 +80,12 @@ class EventLog:
         if cause == "user" and node is not None:
             step = step or self.step_of(node)
         event = Event(
-            self._sequence,
-            unix_ms,
-            cause,
-            kind,
-            node,
-            shortened(text, TEXT_BYTES_MAX),
+            sequence=self._sequence,
+            unix_ms=unix_ms,
+            cause=cause,
+            kind=kind,
+            node=node,
+            text=shortened(text, TEXT_BYTES_MAX),
             effect=shortened(effect, TEXT_BYTES_MAX),
             step=step,
             group=group,
@@ -106,12 +107,13 @@ class MessageEvents:
     """Adds the events for refused votes and repaired logs, at the times of their messages."""
 
     def __init__(
-        self, events: EventLog, groups: int, look: Callable[[], Iterable[None]] = tuple
+        self, events: EventLog, groups: int, read_statuses: Callable[[], Iterable[None]] = tuple
     ) -> None:
-        """`look` reads the status of all nodes, and yields while it waits."""
+        """`read_statuses` reads the status of all nodes, and yields while it waits."""
         self._events = events
-        self._look = look
+        self._read_statuses = read_statuses
         self._adding: Iterator[None] = iter(())
+        """The running `_add_repairs`. Each call of `step` advances it once."""
         self._filter = EventFilter(groups)
         self._repairs: list[tuple[Notice, int]] = []
 
@@ -126,15 +128,17 @@ class MessageEvents:
 
     def step(self) -> None:
         """Add the repairs whose leaders are known by now. Call it when all sockets have been read."""
-        if next(self._adding, True) and self._repairs:
+        is_finished = next(self._adding, True)  # it yields None while it waits
+        if is_finished and self._repairs:
             self._adding = self._add_repairs()
             next(self._adding, None)
 
     def _add_repairs(self) -> Iterator[None]:
+        """Add the events of the waiting repairs. First read the statuses, so that each follows its leader's election."""
         repairs, self._repairs = self._repairs, []
-        yield from self._look()
-        for repair in repairs:
-            self._add(*repair)
+        yield from self._read_statuses()
+        for notice, at_us in repairs:
+            self._add(notice, at_us)
 
     def _add(self, notice: Notice, at_us: int) -> None:
         self._events.add(

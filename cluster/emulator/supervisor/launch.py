@@ -48,18 +48,14 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
     if program is not None:
         check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
     spec, program = _fitted(spec, program)
-    for name, number in user_ids(spec.open_to).items():
-        if number is None:
-            raise UsageError(
-                f"--open-to: this machine has no user {name!r}; give existing users, or only `all` or `owner`"
-            )
+    _check_users(spec.open_to)
     require_extras(spec)
     if program is not None and spec.on:
         raise UsageError("on: a custom node program runs only on this machine")
     undo_interrupted_recovery(spec.data_dir)
-    if (found := load_spec(spec.data_dir)) is not None:
-        spec = replace(spec, cluster_id=found.cluster_id)
-    spec = fitted_spec(spec, found)
+    if (stored := load_spec(spec.data_dir)) is not None:
+        spec = replace(spec, cluster_id=stored.cluster_id)
+    spec = fitted_spec(spec, stored)
     if spec.kind.needs_watcher and spec.hardware.has_disks:
         from cluster.emulator.faults.guests import check_watchable
 
@@ -68,12 +64,29 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
     make_private(run_dir.parent)
     check_socket_paths(run_dir, spec.nodes)
     raise_descriptor_limit()  # for the launcher's own clients
+    _spawn_supervisor(spec, run_dir, lifeline, program)
+    return run_dir
+
+
+def _check_users(open_to: str) -> None:
+    """Raise `UsageError` if `--open-to` names a user that this machine does not have."""
+    for name, user_id in user_ids(open_to).items():
+        if user_id is None:
+            raise UsageError(
+                f"--open-to: this machine has no user {name!r}; give existing users, or only `all` or `owner`"
+            )
+
+
+def _spawn_supervisor(
+    spec: ClusterSpec, run_dir: Path, lifeline: int, program: NodeProgram | None
+) -> None:
+    """Start the supervisor's process in a session of its own, and wait for its report. Raises `CommandError`."""
     report_read, report_write = os.pipe()
-    passed = [report_write, lifeline]
     command = [sys.executable, "-P", "-m", f"{__package__}.main", "--spec", "-"]
     command += ["--data-dir", str(spec.data_dir), "--run-dir", str(run_dir)]
     command += ["--report-fd", str(report_write), "--lifeline-fd", str(lifeline)]
-    command += [] if program is None else ["--node-program", program.encode()]
+    if program is not None:
+        command += ["--node-program", program.encode()]
     try:
         process = subprocess.Popen(
             command,
@@ -82,7 +95,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
             stderr=subprocess.PIPE,
             cwd="/",
             env=module_environment() | {NO_INSTALL: "1"},
-            pass_fds=passed,
+            pass_fds=[report_write, lifeline],
             start_new_session=True,
         )
     finally:
@@ -90,7 +103,6 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
     with contextlib.closing(os.fdopen(report_read, "rb")) as report:
         _await_report(process, spec, report.fileno())
     _forget_child(process)
-    return run_dir
 
 
 def _fitted(
@@ -135,13 +147,14 @@ def require_extras(spec: ClusterSpec) -> None:
 
 
 def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: int) -> None:
-    """Send the specification, and wait until the supervisor reports its start."""
+    """Send the specification, and wait until the supervisor reports its start. Raises `CommandError` if it fails."""
     assert process.stdin is not None
     assert process.stderr is not None
     with contextlib.suppress(BrokenPipeError), process.stdin:
         process.stdin.write(spec.to_json().encode())
+    timeout_s = 3 * LAUNCH_TIMEOUT_S if spec.on else LAUNCH_TIMEOUT_S  # connecting to Ray is slow
     try:
-        ready = readable([report], LAUNCH_TIMEOUT_S * (3 if spec.on else 1))
+        ready = readable([report], timeout_s)
     except KeyboardInterrupt:
         process.terminate()
         process.wait()
@@ -167,7 +180,7 @@ def start_failure(cause: str) -> UnfitEnvironmentError:
 
 
 def _forget_child(process: subprocess.Popen[bytes]) -> None:
-    """Disconnect from a running supervisor. From now on its run directory names it."""
+    """Let the supervisor run on without this process. Commands find it through its run directory."""
     assert process.stderr is not None
     process.stderr.close()
     process.returncode = 0  # otherwise Popen complains when it is deleted

@@ -59,7 +59,7 @@ from cluster.emulator.supervisor.node_table import NodeTable
 from cluster.emulator.supervisor.observe.abandoned import AbandonedTransactions
 from cluster.emulator.supervisor.observe.machine import MachineMeter
 from cluster.emulator.supervisor.observe.messages import MessageCollector
-from cluster.emulator.supervisor.observe.observer import Observer
+from cluster.emulator.supervisor.observe.observer import Observer, ObserverLinks
 from cluster.emulator.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.emulator.supervisor.operations import Operation, Operations
 from cluster.emulator.supervisor.own_load import OwnLoad
@@ -107,7 +107,14 @@ class Supervisor:
         self._events = EventLog()
         self._sockets = Sockets(run_dir)
         self._nodes = NodeTable(spec, run_dir, program, starter, self._sockets)
-        self._observer = Observer(spec, self._processes, self._nodes.pool, self._events, run_dir)
+        self._observer = Observer(
+            spec,
+            self._processes,
+            self._nodes.pool,
+            self._events,
+            links=self._links(),
+            run_dir=run_dir,
+        )
         self._gateways = Gateways(spec, run_dir, self._processes, self._events, starter)
         self._operations = Operations(
             spec, self._processes, self._observer, self._events, self._gateways, program=program
@@ -119,28 +126,31 @@ class Supervisor:
             lambda: self._observer.frame(os.getpid()), self._faults.endpoints
         )
         self._supervision = self._operations.supervision
+        self._message_events = MessageEvents(
+            self._events, spec.groups, self._operations.fresh_frame
+        )
         self._messages = MessageCollector(
             self._processes,
             self._observer.tell,
             self._faults.begun,
             self._supervision.describe,
+            on_rare=self._message_events.take,
         )
-        self._observer.on_report = self._messages.take
-        self._message_events = MessageEvents(
-            self._events, spec.groups, self._operations.fresh_frame
+        self._publisher = Publisher(
+            self._sockets.frames,
+            self._observer,
+            self._events,
+            recorder_of(spec),
+            messages=self._messages.log,
+            on_frame=self._gateways.see,
         )
-        self._messages.log.on_rare = self._message_events.take
-        recorder = recorder_of(spec)
-        self._publisher = Publisher(self._sockets.frames, self._observer, self._events, recorder)
-        self._publisher.on_frame = self._gateways.see
-        self._publisher.messages = self._messages.log
         self._sidecars = sidecars_of(spec, run_dir, self._events, starter)
         self._load = OwnLoad(self._operations, run_dir, starter)
         self._write_times = WriteTimes(self._operations)
         rolls = RollingRestarts(dispatcher, self._members)
         self._tuning = Tuning(dispatcher, self._members, run_dir, self._load, rolls)
         self._sweeper = Sweeper(self._operations, self._tuning)
-        self._observer.with_knobs = self._new_annotator().annotate
+        self._annotator = self._new_annotator()
         self._schedule = self._new_schedule()
         router = self._new_router(dispatcher, rolls)
         self._control = ControlServer(self._sockets.control, spec.name, router)
@@ -149,6 +159,15 @@ class Supervisor:
     @property
     def _processes(self) -> Mapping[int, NodeProcess]:
         return self._nodes.processes
+
+    def _links(self) -> ObserverLinks:
+        """Return the observer's calls to the parts that are built after it. The lambdas look them up late."""
+        return ObserverLinks(
+            standing_faults=lambda: self._faults.standing(),  # noqa: PLW0108
+            with_knobs=lambda frame: self._annotator.annotate(frame),  # noqa: PLW0108
+            is_recording=lambda: self._publisher.is_recording,
+            on_report=lambda node, report: self._messages.take(node, report),  # noqa: PLW0108
+        )
 
     def _new_annotator(self) -> FrameAnnotator:
         return FrameAnnotator(

@@ -15,7 +15,7 @@ _BEFORE_EXCEPTION: Final = re.compile(
 
 
 class Child:
-    """A child keeps its pid until we reap it, so no signal can reach a later process with that pid."""
+    """A child process. It keeps its pid until we reap it, so no signal can reach a later process with that pid."""
 
     def __init__(self, pid: int, stderr: int = -1) -> None:
         self.pid = pid
@@ -26,44 +26,46 @@ class Child:
         self._last_output = b""
 
     def poll(self) -> int | None:
-        """Reap it if it has ended. Return `returncode`."""
+        """Reap the child if it has ended. Return `returncode`."""
         self._reap(os.WNOHANG)
         return self.returncode
 
     def send_signal(self, number: int) -> None:
-        """Send a signal, unless it has ended."""
+        """Send a signal, unless the child has ended."""
         if self.returncode is None:
             with contextlib.suppress(ProcessLookupError):  # some systems say so of a zombie
                 os.kill(self.pid, number)
 
     def end(self) -> None:
-        """Kill it, and wait for its end."""
+        """Kill the child, and wait for its end."""
         self.send_signal(signal.SIGKILL)
         self._reap(0)
 
     def record_end(self, code: int) -> None:
-        """Note that it was reaped."""
+        """Store the exit code of the reaped child, and read the rest of its stderr."""
         self.returncode = code
         self.copy_stderr()
         self._close_stderr()
 
     def copy_stderr(self) -> None:
-        """Copy what waits in its stderr to ours."""
-        if self.stderr >= 0:
-            with contextlib.suppress(OSError):  # nothing waits, or the disk is full
-                if output := os.read(self.stderr, _PIPE_BYTES):
-                    self._last_output = (self._last_output + output)[-_KEPT_BYTES:]
-                    os.write(2, output)
-                else:
-                    self._close_stderr()
+        """Copy the child's pending stderr to ours, and keep its end for `describe_end`."""
+        if self.stderr < 0:
+            return
+        with contextlib.suppress(OSError):  # nothing is pending, or the disk is full
+            output = os.read(self.stderr, _PIPE_BYTES)
+            if output:
+                self._last_output = (self._last_output + output)[-_KEPT_BYTES:]
+                os.write(2, output)
+            else:
+                self._close_stderr()
 
     @property
     def has_failed(self) -> bool:
-        """Whether it has ended with an error of its own, and not by somebody's request."""
+        """Whether the child has ended with an error of its own, and not by somebody's request."""
         return self.returncode not in (None, 0, -signal.SIGKILL, -signal.SIGTERM)
 
     def describe_end(self) -> str:
-        """Say how it ended, and why: "ended with exit 1: ImportError: ..."."""
+        """Say how the child ended, and why: "ended with exit 1: ImportError: ..."."""
         assert self.returncode is not None
         code = self.returncode
         how = f"ended with signal {-code}" if code < 0 else f"ended with exit {code}"
@@ -71,8 +73,12 @@ class Child:
         return f"{how}: {cause}" if cause else how
 
     def _reap(self, flags: int) -> None:
-        if self.returncode is None and (ended := os.waitpid(self.pid, flags))[0]:
-            self.record_end(os.waitstatus_to_exitcode(ended[1]))
+        """Call `waitpid` with these flags, and record the end if the child has ended."""
+        if self.returncode is not None:
+            return
+        ended_pid, status = os.waitpid(self.pid, flags)
+        if ended_pid:
+            self.record_end(os.waitstatus_to_exitcode(status))
 
     def _close_stderr(self) -> None:
         if self.stderr >= 0:

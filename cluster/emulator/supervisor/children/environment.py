@@ -18,9 +18,9 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     (`node.process.assertions`).
     """
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib")}
-    search = [str(path) for path in paths] + (
-        [] if IMPORT_ROOT in installed else [str(IMPORT_ROOT)]
-    )
+    search = [str(path) for path in paths]
+    if IMPORT_ROOT not in installed:
+        search.append(str(IMPORT_ROOT))
     environment = {name: text for name, text in os.environ.items() if name != "PYTHONOPTIMIZE"}
     environment.pop(REGION_VARIABLE, None)  # the load is in the cluster's client region
     if inherited := environment.get("PYTHONPATH"):

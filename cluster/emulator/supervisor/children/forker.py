@@ -60,8 +60,8 @@ def serve(requests: socket.socket, supervisor: int, run_dir: Path, loaded: str) 
     try:
         if die_with_parent(supervisor):
             raise_descriptor_limit()
-            nothing = os.open(os.devnull, os.O_RDWR)
-            _keep_only({0: nothing, 1: nothing, 2: nothing, 3: requests.detach()})
+            devnull = os.open(os.devnull, os.O_RDWR)
+            _keep_only({0: devnull, 1: devnull, 2: devnull, 3: requests.detach()})
             show_command(["raftdeck-forker", str(run_dir), loaded])
             os.chdir("/")
             gc.enable()  # it was off while the code was loaded
@@ -73,32 +73,40 @@ def serve(requests: socket.socket, supervisor: int, run_dir: Path, loaded: str) 
 
 
 def _fork_on_request(requests: socket.socket, supervisor: int) -> None:
-    """Serve for ever. In a child, this returns only if its start was abandoned."""
-    while (request := socket.recv_fds(requests, _REQUEST_BYTES_MAX, _DESCRIPTORS_MAX))[0]:
-        adopted, tell_adopted = os.pipe()
-        if (middle := os.fork()) == 0:
-            requests.close()
-            os.close(tell_adopted)
-            if os.fork() == 0:
-                os.read(adopted, 1)  # the end of file comes when the middle process is gone
-                if die_with_parent(supervisor):  # before anybody knows its pid, and can freeze it
-                    _become(msgspec.json.decode(request[0], type=Launch), *request[1])
+    """Start one process for each request, by a double fork (steps 2 and 3 at the top of this file).
+
+    This also returns in the middle process, and in a child whose start was abandoned. `serve` then exits.
+    """
+    while True:
+        request, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, _DESCRIPTORS_MAX)
+        if not request:
             return
-        os.waitpid(middle, 0)
-        for descriptor in (tell_adopted, adopted, *request[1]):
+        # The forker closes this pipe when the middle process is gone. The child then has its new parent.
+        adoption_read, adoption_write = os.pipe()
+        middle_pid = os.fork()
+        if middle_pid == 0:
+            requests.close()
+            os.close(adoption_write)
+            if os.fork() == 0:
+                os.read(adoption_read, 1)
+                if die_with_parent(supervisor):  # before anybody knows its pid, and can freeze it
+                    _become(msgspec.json.decode(request, type=Launch), *descriptors)
+            return
+        os.waitpid(middle_pid, 0)
+        for descriptor in (adoption_write, adoption_read, *descriptors):
             os.close(descriptor)
 
 
 def _become(launch: Launch, channel: int, *descriptors: int) -> None:
-    """Run the module, if the supervisor confirms."""
+    """Turn this fork into the process of `launch`: send our pid on `channel`, and run the module if the supervisor confirms."""
     numbers = (0, 1, 2, *launch.kept)
-    spare = max(numbers) + 1
-    _keep_only(dict(zip(numbers, descriptors, strict=True)) | {spare: channel})
+    channel_number = max(numbers) + 1
+    _keep_only(dict(zip(numbers, descriptors, strict=True)) | {channel_number: channel})
     os.environ.update(launch.variables)
     show_command(launch.command, launch.name)
-    os.write(spare, b"%d" % os.getpid())
-    if os.read(spare, 1):
-        os.close(spare)
+    os.write(channel_number, b"%d" % os.getpid())
+    if os.read(channel_number, 1):
+        os.close(channel_number)
         sys.argv[1:] = launch.arguments
         _run(launch.module)
 
@@ -125,8 +133,9 @@ def _run(module: str) -> NoReturn:
 
 def _keep_only(descriptors: Mapping[int, int]) -> None:
     """Give each descriptor the number that is its key, and close all others."""
+    # Copy them out of the way first. Otherwise `dup2` could overwrite one that has not moved yet.
     above = max(descriptors) + 1
-    copies = {n: fcntl.fcntl(old, fcntl.F_DUPFD, above) for n, old in descriptors.items()}
+    copies = {number: fcntl.fcntl(old, fcntl.F_DUPFD, above) for number, old in descriptors.items()}
     for number, copy in copies.items():
         os.dup2(copy, number)
     for number in set(map(int, os.listdir("/dev/fd"))) - descriptors.keys():

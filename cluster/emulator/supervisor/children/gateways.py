@@ -55,9 +55,14 @@ EAGER_S: Final = 2.0
 class _Process:
     """One process of a gateway."""
 
-    def __init__(self, child: Child, channel: socket.socket, life: int) -> None:
-        self.child, self.channel, self.life = child, channel, life
-        self.listens = self.is_stopped = self.is_killed = False
+    def __init__(self, child: Child, channel: socket.socket, incarnation: int) -> None:
+        self.child = child
+        self.channel = channel
+        self.incarnation = incarnation
+        """The incarnation of the node that this process serves."""
+        self.listens = False
+        self.is_stopped = False
+        self.is_killed = False
         self.is_replaced = False
         """Whether it was killed only to make way for a new process."""
         self.view: View | None = None
@@ -72,13 +77,14 @@ class _Process:
         self._usual_files_max = 0
 
     def receive(self, ready: Container[object]) -> None:
-        """Take the receipts."""
+        """Read all receipts that have arrived on the channel."""
         has_news = self.channel.fileno() in ready or self.child.returncode is not None
         with contextlib.suppress(BlockingIOError):
             while has_news and not self.is_killed:
                 self._read()
 
     def _read(self) -> None:
+        """Read from the channel once. Raises BlockingIOError if nothing has arrived."""
         try:
             received = self.channel.recv(1 << 16)
         except ConnectionResetError:
@@ -87,13 +93,15 @@ class _Process:
             self.kill()
         for receipt in self._receipts.feed(received):
             self.open_orders -= 1
-            self.listens, self.problem = not receipt.problem, receipt.problem
+            self.problem = receipt.problem
+            self.listens = not receipt.problem
 
     def order(
         self, view: View | None, rules: tuple[ClientRule, ...], *, drains: bool = False
     ) -> None:
         """Queue an `Order`."""
-        self.view, self.rules = view or self.view, rules
+        self.view = view or self.view
+        self.rules = rules
         self.open_orders += 1
         self.unsent += line_of(Order(view, rules, drains))
 
@@ -101,7 +109,8 @@ class _Process:
         """Send what the socket takes."""
         if self.unsent:
             with contextlib.suppress(BlockingIOError, ConnectionError):  # `receive` sees the end
-                self.unsent = self.unsent[self.channel.send(self.unsent) :]
+                sent_bytes = self.channel.send(self.unsent)
+                self.unsent = self.unsent[sent_bytes:]
 
     def suspend(self, wanted: bool) -> None:
         """Stop the process, or let it run."""
@@ -110,13 +119,14 @@ class _Process:
             self.child.send_signal(signal.SIGSTOP if wanted else signal.SIGCONT)
 
     def limit_files(self, soft: int | None) -> None:
-        """Limit its descriptors. None: its own limit."""
-        if soft != self._files_max:
-            self._files_max = soft
-            with contextlib.suppress(ProcessLookupError):
-                pid, kind = self.child.pid, resource.RLIMIT_NOFILE
-                self._usual_files_max = self._usual_files_max or set_soft_limit(pid, kind)
-                set_soft_limit(pid, kind, soft or self._usual_files_max)
+        """Limit the process's descriptors. None restores the limit with which it started."""
+        if soft == self._files_max:
+            return
+        self._files_max = soft
+        with contextlib.suppress(ProcessLookupError):
+            if not self._usual_files_max:  # without a value, the call only reads the limit
+                self._usual_files_max = set_soft_limit(self.child.pid, resource.RLIMIT_NOFILE)
+            set_soft_limit(self.child.pid, resource.RLIMIT_NOFILE, soft or self._usual_files_max)
 
     def kill(self) -> None:
         """End the process. The starter reaps it."""
@@ -126,45 +136,51 @@ class _Process:
         self.channel.close()
 
 
-class _Port:
-    """The gateway of one node."""
+class _Gateway:
+    """The gateway of one node for one API: its TCP port, and its process if it has one."""
 
-    def __init__(self, node: NodeProcess, number: int, run_dir: Path) -> None:
-        self.node, self.number = node, number
+    def __init__(self, node: NodeProcess, port: int, run_dir: Path) -> None:
+        self.node = node
+        self.port = port
         self.trap = PortTrap(run_dir, node.node)
         self.reserved: socket.socket | None = None
         self.process: _Process | None = None
-        self.is_published = self.awaits_forker = False
+        self.is_published = False
+        """Whether clients may be told its port."""
+        self.awaits_forker = False
         self.problem = ""
-        """Why it cannot listen on its number."""
+        """Why it cannot listen on its port."""
         self.failure = ""
-        """Why its last process did not get as far as that."""
-        self.life = 0
-        """The life of the node for which a process was last requested."""
+        """Why its last process failed before it tried to listen."""
+        self.incarnation = 0
+        """The incarnation of the node for which a process was last requested."""
         self.retry_at = 0.0
         self.down_since_ns = 0
         """See `cluster.services.common.gateway_process.GatewayProcess`."""
 
     def reserve(self) -> None:
-        """Bind the number, or any if it is 0."""
+        """Bind the port, or any free one if it is 0. A failure is stored in `problem`."""
         reserved = socket.socket()
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            reserved.bind((HOST, self.number))
+            reserved.bind((HOST, self.port))
         except (OSError, OverflowError) as error:
             reserved.close()
-            self.problem, self.retry_at = error.args[-1], time.monotonic() + RESTART_S
+            self.problem = error.args[-1]
+            self.retry_at = time.monotonic() + RESTART_S
         else:
-            self.reserved, self.number, self.problem = reserved, reserved.getsockname()[1], ""
+            self.reserved = reserved
+            _, self.port = reserved.getsockname()
+            self.problem = ""
 
     @property
     def is_late(self) -> bool:
-        """Whether its node runs, and it does not listen."""
+        """Whether the node runs, but the gateway does not listen."""
         listens = self.process is not None and self.process.listens and not self.process.is_killed
         return self.node.state is ProcessState.RUNNING and not listens
 
     def is_settled(self) -> bool:
-        """Tell whether it matches its node. One that waits for its restart cannot do better."""
+        """Tell whether the gateway is in its node's state, and has confirmed all orders. Waiting for a restart counts as settled."""
         process = self.process
         if process is None:
             return not self.awaits_forker
@@ -175,26 +191,30 @@ class _Port:
         return process.listens and not process.open_orders
 
     def close(self) -> None:
-        """End the gateway, and give its port up."""
+        """End the gateway's process, and release its port."""
         if self.process is not None:
             self.process.kill()
             self.process.child.end()
-        self.trap.end_outage(self.number)
+        self.trap.end_outage(self.port)
         if self.reserved is not None:
             self.reserved.close()
 
 
-class _Gateway:
+class _ApiGateways:
     """The gateways of one API."""
 
     def __init__(
-        self, api: Api, first: int, run_dir: Path, events: EventLog, starter: Starter
+        self, api: Api, first_port: int, run_dir: Path, events: EventLog, starter: Starter
     ) -> None:
         self.api = api
-        self.ports: dict[int, _Port] = {}
+        self.gateways: dict[int, _Gateway] = {}
         self.rules: tuple[ClientRule, ...] = ()
-        self._first, self._run_dir, self._events = first, run_dir, events
-        self._starter, self._module = starter, plugins.gateway_of(api)
+        self._first_port = first_port
+        """The port of n1; 0: each gateway takes any free port."""
+        self._run_dir = run_dir
+        self._events = events
+        self._starter = starter
+        self._module = plugins.gateway_of(api)
         self._variables = {"GRPC_VERBOSITY": os.environ.get("GRPC_VERBOSITY", "NONE")}
         self._view: View | None = None
         self._published = Published()
@@ -206,116 +226,132 @@ class _Gateway:
     def step(
         self, nodes: Mapping[int, NodeProcess], frame: ClusterFrame, ready: Container[object]
     ) -> None:
-        """Make the gateways match the nodes."""
-        for node in self.ports.keys() - nodes.keys():
-            self.ports.pop(node).close()
-        for node in nodes.keys() - self.ports.keys():
-            self.ports[node] = _Port(
-                nodes[node], self._first and self._first + node - 1, self._run_dir
-            )
-        for port in self.ports.values():
-            if port.reserved is None and time.monotonic() >= port.retry_at:
-                port.reserve()
-        numbers = {node: port.number for node, port in self.ports.items() if port.reserved}
-        if self._view is None or self._view.frame is not frame or self._view.numbers != numbers:
-            self._view = View(frame, numbers)
-        for port in self.ports.values():
-            if port.process is not None:
-                self._check(port, port.process, ready)
-            if port.process is None:
-                self._start_if_due(port, frame)
-            if port.process is not None and not port.process.is_killed:
-                self._follow(port, port.process, self._view)
+        """Give each node a gateway in the node's own state, send it the frame, and publish the ports."""
+        for node in self.gateways.keys() - nodes.keys():
+            self.gateways.pop(node).close()
+        for node in nodes.keys() - self.gateways.keys():
+            port = self._first_port + node - 1 if self._first_port else 0
+            self.gateways[node] = _Gateway(nodes[node], port, self._run_dir)
+        for gateway in self.gateways.values():
+            if gateway.reserved is None and time.monotonic() >= gateway.retry_at:
+                gateway.reserve()
+        ports = {node: gateway.port for node, gateway in self.gateways.items() if gateway.reserved}
+        if self._view is None or self._view.frame is not frame or self._view.numbers != ports:
+            self._view = View(frame, ports)
+        for gateway in self.gateways.values():
+            if gateway.process is not None:
+                self._check(gateway, gateway.process, ready)
+            if gateway.process is None:
+                self._start_if_due(gateway, frame)
+            if gateway.process is not None and not gateway.process.is_killed:
+                self._follow(gateway, gateway.process, self._view)
         self._publish()
 
-    def _check(self, port: _Port, process: _Process, ready: Container[object]) -> None:
-        """End a process whose node has ended, and forget one that has ended."""
-        is_wanted = port.node.lives(process.life)
+    def _check(self, gateway: _Gateway, process: _Process, ready: Container[object]) -> None:
+        """Read a process's receipts. Kill it if its node has ended, and forget it once it is reaped."""
+        is_wanted = gateway.node.lives(process.incarnation)
         if not is_wanted and not process.is_killed:
             process.kill()
         process.receive(ready)
         if process.listens:
-            port.is_published, port.problem, port.failure = True, "", ""
+            gateway.is_published = True
+            gateway.problem = ""
+            gateway.failure = ""
         elif process.problem:
-            port.problem = process.problem
-        if process.child.returncode is not None:
-            process.kill()
-            port.process, port.down_since_ns = None, process.ended_unix_ns
-            if is_wanted and not (port.problem or process.is_replaced):
-                text = f"{_name(self.api, port)} {process.child.describe_end()}"
-                port.failure = text if process.child.has_failed and not process.listens else ""
-                self._tell(port, f"{text}; restarting it")
+            gateway.problem = process.problem
+        if process.child.returncode is None:
+            return
+        process.kill()  # closes the channel, and notes the time
+        gateway.process = None
+        gateway.down_since_ns = process.ended_unix_ns
+        has_ended_unexpectedly = is_wanted and not gateway.problem and not process.is_replaced
+        if has_ended_unexpectedly:
+            text = f"{_name(self.api, gateway)} {process.child.describe_end()}"
+            gateway.failure = text if process.child.has_failed and not process.listens else ""
+            self._add_event(gateway, f"{text}; restarting it")
 
-    def _tell(self, port: _Port, text: str) -> None:
-        self._events.add("gateway", text, cause="system", node=port.node.node)
+    def _add_event(self, gateway: _Gateway, text: str) -> None:
+        self._events.add("gateway", text, cause="system", node=gateway.node.node)
 
     def _awaits_session(self, node: NodeProcess, frame: ClusterFrame) -> bool:
-        """As in Kafka, a restarted broker serves nobody while the session of its last process lasts."""
+        """Tell whether a restarted Kafka broker must wait. As in Kafka, it serves nobody until its old session has expired."""
         if self.api != "kafka" or frame.brokers is None or node.starts <= 1:
             return False
-        lives = {part.node: part.process.starts for part in frame.nodes}
-        return node.node in frame.brokers.dead or lives.get(node.node) != node.starts
+        starts = {node_frame.node: node_frame.process.starts for node_frame in frame.nodes}
+        frame_predates_restart = starts.get(node.node) != node.starts
+        return frame_predates_restart or node.node in frame.brokers.dead
 
-    def _start_if_due(self, port: _Port, frame: ClusterFrame) -> None:
-        node, now = port.node, time.monotonic()
-        port.awaits_forker = False
-        if port.reserved is None:
+    def _start_if_due(self, gateway: _Gateway, frame: ClusterFrame) -> None:
+        """Start a gateway's process if its node runs. After a failure, wait for `RESTART_S` or the node's next start."""
+        node = gateway.node
+        now = time.monotonic()
+        gateway.awaits_forker = False
+        if gateway.reserved is None:
             return
         if not CAN_RESERVE_PORTS:
-            port.reserved.close()  # it has only chosen the number
+            gateway.reserved.close()  # here, binding only served to choose a free port
         if node.state is not ProcessState.RUNNING or self._awaits_session(node, frame):
-            port.is_published = True
-            port.trap.step(port.number)
+            gateway.is_published = True
+            gateway.trap.step(gateway.port)
         elif self._starter.is_loading(self._module):
-            port.awaits_forker = True
-        elif node.starts != port.life or now >= port.retry_at:
-            port.life, port.retry_at = node.starts, now + RESTART_S
-            port.trap.end_outage(port.number)
+            gateway.awaits_forker = True
+        elif node.starts != gateway.incarnation or now >= gateway.retry_at:
+            gateway.incarnation = node.starts
+            gateway.retry_at = now + RESTART_S
+            gateway.trap.end_outage(gateway.port)
             try:
-                port.process = self._start(node, port.down_since_ns)
+                gateway.process = self._start(node, gateway.down_since_ns)
             except OSError as error:
-                port.failure = f"{_name(self.api, port)} cannot start: {error.strerror}"
-                self._tell(port, port.failure)
+                gateway.failure = f"{_name(self.api, gateway)} cannot start: {error.strerror}"
+                self._add_event(gateway, gateway.failure)
 
     def _start(self, node: NodeProcess, down_since_ns: int) -> _Process:
+        """Start the process of a node's gateway, with a new channel as its stdin. Raises OSError."""
         arguments = str(self._run_dir), str(os.getpid()), str(node.node), str(down_since_ns)
         ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as undo:
             undo.callback(ours.close)
-            streams, name = (theirs.fileno(), 1, subprocess.PIPE), f"{self.api}-n{node.node}"
+            streams = (theirs.fileno(), 1, subprocess.PIPE)
+            name = f"{self.api}-n{node.node}"
             launch = Launch(self._module, arguments, streams, variables=self._variables, name=name)
             child = self._starter.start(launch)
             undo.pop_all()
         ours.setblocking(False)
         return _Process(child, ours, node.starts)
 
-    def _follow(self, port: _Port, process: _Process, view: View) -> None:
-        node = port.node
-        is_paused = node.state is ProcessState.FROZEN
-        port.is_published |= is_paused
-        # A frozen gateway gets no views: at its thaw they would be old. It does get its faults.
-        is_behind = view is not process.view and not is_paused
-        if process.unsent:
-            pass
-        elif is_behind and any(part.node == node.node for part in view.frame.nodes):
-            process.order(view, self.rules)
-        elif process.view is not None and self.rules != process.rules:
-            process.order(None, self.rules)
+    def _follow(self, gateway: _Gateway, process: _Process, view: View) -> None:
+        """Send a process the newest view and faults, and give it its node's suspension and limit of descriptors."""
+        node = gateway.node
+        is_frozen_node = node.state is ProcessState.FROZEN
+        if is_frozen_node:
+            gateway.is_published = True
+        if not process.unsent:
+            # A frozen gateway gets no views: at its thaw they would be old. It does get its faults.
+            needs_view = view is not process.view and not is_frozen_node
+            if needs_view and any(node_frame.node == node.node for node_frame in view.frame.nodes):
+                process.order(view, self.rules)
+            elif process.view is not None and self.rules != process.rules:
+                process.order(None, self.rules)
         process.flush()
         process.suspend(node.is_suspended)
         if process.listens:
             process.limit_files(node.soft_limit(resource.RLIMIT_NOFILE))
 
     def _publish(self) -> None:
-        ports = sorted(self.ports.items())
-        problems = (f"port {x.number} for n{node}: {x.problem}" for node, x in ports if x.problem)
-        late = tuple(node for node, x in ports if x.is_late)
-        numbers = {node: x.number for node, x in ports if x.is_published}
-        now = Published(numbers, next(problems, ""), late)
-        if now != self._published:
+        """Write the file from which clients learn the gateways' ports, if its content has changed."""
+        gateways = sorted(self.gateways.items())
+        ports = {node: gateway.port for node, gateway in gateways if gateway.is_published}
+        problems = (
+            f"port {gateway.port} for n{node}: {gateway.problem}"
+            for node, gateway in gateways
+            if gateway.problem
+        )
+        late = tuple(node for node, gateway in gateways if gateway.is_late)
+        published = Published(ports, next(problems, ""), late)
+        if published != self._published:
             with contextlib.suppress(OSError):  # the next turn tries again
-                now.write(self._run_dir, self.api)
-                self._published = now
+                published.write(self._run_dir, self.api)
+                self._published = published
 
 
 class Gateways:
@@ -329,32 +365,34 @@ class Gateways:
         events: EventLog,
         starter: Starter,
     ) -> None:
-        self.run_dir, self._nodes = run_dir, nodes
-        self._gateways = [
-            _Gateway(api, getattr(spec, f"{api}_port"), run_dir, events, starter)
+        self.run_dir = run_dir
+        self._nodes = nodes
+        self._apis = [
+            _ApiGateways(api, getattr(spec, f"{api}_port"), run_dir, events, starter)
             for api in spec.apis
             if spec.kind.needs_ports
         ]
         self._frame: ClusterFrame | None = None
-        self._essence: object = None
+        self._essentials: object = None
+        """What matters to the gateways in `_frame`. It is only compared."""
         self._uptimes: dict[tuple[int, int], int] = {}
         """By node and pid, the time of the newest status that was taken."""
         self._eager_until = 0.0
 
     def open(self) -> None:
         """Prepare the start of the gateways. `step` starts them."""
-        for gateway in self._gateways:
-            gateway.open()
+        for api_gateways in self._apis:
+            api_gateways.open()
 
     @property
     def failures(self) -> dict[str, str]:
         """By API: why one of its gateways did not start."""
-        return {api: port.failure for api, port in self._each() if port.failure}
+        return {api: gateway.failure for api, gateway in self._all() if gateway.failure}
 
     @property
     def descriptors(self) -> set[int]:
         """What `step` waits for."""
-        processes = (port.process for _, port in self._each() if port.process)
+        processes = (gateway.process for _, gateway in self._all() if gateway.process)
         return {process.channel.fileno() for process in processes} - {-1}
 
     @property
@@ -368,27 +406,24 @@ class Gateways:
         A verb passes the newest statuses, and the regular frame after it may show an earlier instant. Such a frame
         is passed over, or a gateway would forget a leader that it has already served with.
         """
-        if not self._gateways:
+        if not self._apis:
             return
-        statuses = (part.snapshot for part in frame.nodes if part.snapshot)
+        statuses = [node_frame.snapshot for node_frame in frame.nodes if node_frame.snapshot]
         uptimes = {(status.node, status.pid): status.uptime_ns for status in statuses}
-        if any(at < self._uptimes.get(process, 0) for process, at in uptimes.items()):
+        is_older = any(
+            uptime < self._uptimes.get(process, 0) for process, uptime in uptimes.items()
+        )
+        if is_older:
             self._eager_until = time.monotonic() + EAGER_S
             return
         self._uptimes = uptimes
-        parts = [_essence(part) for part in frame.nodes]
-        timing = frame.hardware, frame.knobs and (frame.knobs.election_ms_min, frame.knobs.slow)
-        essence = parts, frame.in_service(), frame.brokers, timing
-        alive = sum(part.process.state.alive for part in frame.nodes)
-        is_expiring = frame.brokers is not None and frame.brokers.silent
-        if (
-            essence != self._essence
-            or is_expiring
-            or len(frame.as_last_reported().following()) < alive
-        ):
+        essentials = _essentials_of(frame)
+        has_changed = essentials != self._essentials
+        if has_changed or _will_change_soon(frame):
             self._eager_until = time.monotonic() + EAGER_S
-        if essence != self._essence:
-            self._essence, self._frame = essence, replace(frame.slimmed(1), events=())
+        if has_changed:
+            self._essentials = essentials
+            self._frame = replace(frame.slimmed(1), events=())
 
     def step(self, ready: Container[object] = (), learners: Container[int] = ()) -> None:
         """Make the gateways match the nodes. `ready` has the `descriptors` that are readable.
@@ -396,62 +431,90 @@ class Gateways:
         `learners` are no brokers, so they have no Kafka gateway.
         """
         if self._frame is not None:
-            for gateway in self._gateways:
+            for api_gateways in self._apis:
                 nodes = self._nodes
-                if learners and gateway.api == "kafka":
-                    nodes = {node: x for node, x in nodes.items() if node not in learners}
-                gateway.step(nodes, self._frame, ready)
+                if learners and api_gateways.api == "kafka":
+                    nodes = {
+                        node: process for node, process in nodes.items() if node not in learners
+                    }
+                api_gateways.step(nodes, self._frame, ready)
 
     def share(self, rules: Iterable[ClientRule]) -> None:
         """Set the standing faults. A gateway that starts or thaws later gets them first. Then call `settle`."""
         standing = tuple(rules)
-        for gateway in self._gateways:
-            gateway.rules = standing
+        for api_gateways in self._apis:
+            api_gateways.rules = standing
 
     def drain(self) -> None:
         """Let the running gateways finish what their clients no longer wait for. Then call `settle`."""
-        for gateway in self._gateways:
-            for process in (port.process for port in gateway.ports.values()):
+        for api_gateways in self._apis:
+            for process in (gateway.process for gateway in api_gateways.gateways.values()):
                 if process and process.listens and not (process.is_killed or process.is_stopped):
-                    process.order(None, gateway.rules, drains=True)
+                    process.order(None, api_gateways.rules, drains=True)
 
     def restart(self, api: Api) -> None:
         """Replace the processes of an API's gateways, which forget all that they knew. Then call `settle`."""
-        for its_api, port in self._each():
-            if its_api == api and port.process is not None:
-                port.process.is_replaced, port.retry_at = True, 0.0
-                port.process.kill()
+        for gateway_api, gateway in self._all():
+            if gateway_api == api and gateway.process is not None:
+                gateway.retry_at = 0.0
+                gateway.process.is_replaced = True
+                gateway.process.kill()
 
     def settle(self) -> Generator[None, None, list[str]]:
         """Wait until every gateway matches its node, and has its view and faults. Return those that do not."""
         deadline = time.monotonic() + SETTLE_S
-        while self._gateways:
+        while self._apis:
             yield  # the loop calls `step`
-            late = [_silent(api, port) for api, port in self._each() if not port.is_settled()]
+            late = [
+                _no_answer_text(api, gateway)
+                for api, gateway in self._all()
+                if not gateway.is_settled()
+            ]
             if not late or time.monotonic() > deadline:
                 return late + list(self.failures.values())
         return []
 
     def close(self) -> None:
         """End all gateways."""
-        for _, port in self._each():
-            port.close()
+        for _, gateway in self._all():
+            gateway.close()
 
-    def _each(self) -> list[tuple[Api, _Port]]:
-        return [(each.api, port) for each in self._gateways for port in each.ports.values()]
-
-
-def _name(api: Api, port: _Port) -> str:
-    return f"the {api} gateway of n{port.node.node}"
-
-
-def _silent(api: Api, port: _Port) -> str:
-    return f"{_name(api, port)} does not answer; see supervisor.log"
+    def _all(self) -> list[tuple[Api, _Gateway]]:
+        """Return every gateway with its API."""
+        return [
+            (api_gateways.api, gateway)
+            for api_gateways in self._apis
+            for gateway in api_gateways.gateways.values()
+        ]
 
 
-def _essence(part: NodeFrame) -> object:
-    """Return what a gateway must know of a node without delay."""
-    state, process = part.group(), part.process
-    raft = state and (state.leader, state.term, state.voters, state.learners)
-    is_full = part.snapshot and part.snapshot.wal.disk_full
-    return part.node, process.state, process.starts, process.since_unix_ms, raft, is_full
+def _name(api: Api, gateway: _Gateway) -> str:
+    return f"the {api} gateway of n{gateway.node.node}"
+
+
+def _no_answer_text(api: Api, gateway: _Gateway) -> str:
+    return f"{_name(api, gateway)} does not answer; see supervisor.log"
+
+
+def _will_change_soon(frame: ClusterFrame) -> bool:
+    """Tell whether a broker's session is expiring, or a living node follows no leader."""
+    if frame.brokers is not None and frame.brokers.silent:
+        return True
+    alive = sum(node_frame.process.state.alive for node_frame in frame.nodes)
+    return len(frame.as_last_reported().following()) < alive
+
+
+def _essentials_of(frame: ClusterFrame) -> object:
+    """Return a value that changes whenever the gateways need a new frame."""
+    nodes = [_essentials_of_node(node_frame) for node_frame in frame.nodes]
+    timers = (frame.knobs.election_ms_min, frame.knobs.slow) if frame.knobs else None
+    return nodes, frame.in_service(), frame.brokers, frame.hardware, timers
+
+
+def _essentials_of_node(node_frame: NodeFrame) -> object:
+    """Return what a gateway must know of a node without delay: its process, its Raft state, and a full disk."""
+    process = node_frame.process
+    group = node_frame.group()
+    raft = (group.leader, group.term, group.voters, group.learners) if group else None
+    is_disk_full = node_frame.snapshot.wal.disk_full if node_frame.snapshot else None
+    return node_frame.node, process.state, process.starts, process.since_unix_ms, raft, is_disk_full

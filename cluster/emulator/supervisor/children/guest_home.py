@@ -1,4 +1,7 @@
-"""The home of a user's program or a real server: signals strike host and program together, and limits the program alone."""
+"""The process backend for a user's program or a real server, which runs as the child of a wrapper.
+
+Signals go to both the wrapper and the program. Resource limits apply only to the program.
+"""
 
 import contextlib
 import os
@@ -23,7 +26,7 @@ from node.system.processes import first_free_descriptor, set_soft_limit
 
 
 class GuestHome(LocalBackend):
-    """Its process is the host (`cluster.external.maelstrom.host`). The end of the host kills the program."""
+    """A `LocalBackend` whose process is a wrapper, such as `cluster.external.maelstrom.host`. Its end kills the program."""
 
     def __init__(
         self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter
@@ -37,63 +40,82 @@ class GuestHome(LocalBackend):
         self._starts += 1
         options = {**self._config.entry_options, "start": self._starts}
         self._config = replace(self._config, entry_options=options)
-        strangers = psutil.pids()
+        earlier_pids = psutil.pids()
         super().spawn()
         assert self.pid is not None
-        self._family = Family(self.pid, strangers)
+        self._family = Family(self.pid, earlier_pids)
         self._members: dict[int, psutil.Process] = {}
-        self._used: tuple[float | None, int | None] = None, None
-        self._used_at = 0.0
+        self._program_cpu_percent: float | None = None
+        self._program_rss_bytes: int | None = None
+        self._program_measured_at = 0.0
 
     @override
     def signal(self, number: signal.Signals) -> None:
-        """See `ProcessBackend`. The host itself passes SIGTERM on."""
+        """See `ProcessBackend`. The wrapper itself passes SIGTERM on."""
         if self.pid is None:
             return
-        # The host has its own session before it starts the program, so these groups are never ours.
+        # The wrapper has its own session before it starts the program, so these groups are never ours.
         if number == signal.SIGKILL:
-            self._family.members()  # afterwards, they would have another parent
+            self._family.members()  # list them now: after the kill they have another parent
         super().signal(number)
         if number != signal.SIGTERM:
             self._family.signal(number)
 
     @override
     def reap(self) -> int | None:
-        """See `ProcessBackend`. It also kills the groups that were too young for the host to know."""
+        """See `ProcessBackend`. It also kills the groups that were too young for the wrapper to know."""
         if (code := super().reap()) is not None:
             self._family.signal(signal.SIGKILL)
         return code
 
     @override
     def limit(self, kind: int, soft: int | None) -> None:
-        """See `ProcessBackend`. A small program is far below any fixed limit of descriptors, so it gets its own."""
-        if self.pid is not None:
-            usual = set_soft_limit(self.pid, kind)
-            for pid in self._of_program(self._family.members()):
-                with contextlib.suppress(ProcessLookupError, FileNotFoundError, PermissionError):
-                    wanted = usual if soft is None else soft
-                    if soft is not None and kind == resource.RLIMIT_NOFILE:
-                        wanted = first_free_descriptor(pid)
-                    set_soft_limit(pid, kind, wanted)
+        """Set a soft limit of the program's processes. None restores the limit that the wrapper has.
+
+        A small program would never reach a fixed limit of descriptors, so it is limited to those that it has open.
+        """
+        if self.pid is None:
+            return
+        usual = set_soft_limit(self.pid, kind)  # without a value, this only reads
+        for pid in self._of_program(self._family.members()):
+            with contextlib.suppress(ProcessLookupError, FileNotFoundError, PermissionError):
+                if soft is None:
+                    set_soft_limit(pid, kind, usual)
+                elif kind == resource.RLIMIT_NOFILE:
+                    set_soft_limit(pid, kind, first_free_descriptor(pid))
+                else:
+                    set_soft_limit(pid, kind, soft)
 
     @override
     def usage(self) -> Usage | None:
         """See `ProcessBackend`. CPU time and memory are those of the program with its children."""
-        if (own := super().usage()) is None:
+        wrapper = super().usage()
+        if wrapper is None:
             return None
-        if (now := time.monotonic()) >= self._used_at + MEASURE_INTERVAL_S:
-            known, self._members, self._used_at = self._members, {}, now
-            cpu_percent, rss_bytes = 0.0, 0
-            for pid in self._of_program(self._family.attached()):
-                with contextlib.suppress(psutil.Error):
-                    member = self._members[pid] = known.get(pid) or psutil.Process(pid)
-                    cpu_percent += member.cpu_percent()
-                    rss_bytes += member.memory_info().rss
-            self._used = cpu_percent if known else None, rss_bytes or None
-        return Usage(own.is_frozen, *self._used)
+        now = time.monotonic()
+        if now >= self._program_measured_at + MEASURE_INTERVAL_S:
+            self._program_measured_at = now
+            self._measure_program()
+        return Usage(wrapper.is_frozen, self._program_cpu_percent, self._program_rss_bytes)
+
+    def _measure_program(self) -> None:
+        """Add up the CPU share and the memory of the program's processes."""
+        # psutil measures the CPU share since the previous call on the same object, so the objects are reused.
+        previous = self._members
+        self._members = {}
+        cpu_percent = 0.0
+        rss_bytes = 0
+        for pid in self._of_program(self._family.attached()):
+            with contextlib.suppress(psutil.Error):
+                member = previous.get(pid) or psutil.Process(pid)
+                self._members[pid] = member
+                cpu_percent += member.cpu_percent()
+                rss_bytes += member.memory_info().rss
+        self._program_cpu_percent = cpu_percent if previous else None
+        self._program_rss_bytes = rss_bytes or None
 
     def _of_program(self, pids: set[int]) -> Iterator[int]:
-        """Leave out the tracer, which alone shares the host's process group."""
+        """Yield the pids that belong to the program. That leaves out the tracer, which is in the wrapper's process group."""
         for pid in pids:
             try:
                 group = os.getpgid(pid)
@@ -104,4 +126,4 @@ class GuestHome(LocalBackend):
 
     @override
     def _remove_sockets(self) -> None:
-        """Keep them: they tell the other hosts that this one has started once. A host replaces its own."""
+        """Keep the sockets, because they tell the other wrappers that this node has started once. A wrapper replaces its own."""

@@ -26,6 +26,7 @@ class NodeLog:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._start = 0
+        """The offset at which the output of the newest process begins."""
         self._file: BinaryIO | None = None
         """Stays open, so that the supervisor can read the error of a node whose directory is deleted."""
 
@@ -52,15 +53,16 @@ class NodeLog:
     def rotate(self) -> None:
         """Move the content to `node.log.1` if the file is too large. Of a flood, only the end is kept."""
         with contextlib.suppress(OSError):  # the node's log must never hurt the cluster
-            if (size := self.path.stat().st_size) > LOG_BYTES_MAX:
-                with self.path.open(
-                    "rb"
-                ) as file:  # a copy up to the end could chase the node for ever
-                    file.seek(max(0, size - 2 * LOG_BYTES_MAX))
-                    newest = file.read(2 * LOG_BYTES_MAX)
-                self.path.with_name(self.path.name + ".1").write_bytes(newest)
-                os.truncate(self.path, 0)
-                self._start = 0
+            size = self.path.stat().st_size
+            if size <= LOG_BYTES_MAX:
+                return
+            # The read is bounded, because a node that floods its log would keep ahead of a copy to the end.
+            with self.path.open("rb") as file:
+                file.seek(max(0, size - 2 * LOG_BYTES_MAX))
+                newest = file.read(2 * LOG_BYTES_MAX)
+            self.path.with_name(self.path.name + ".1").write_bytes(newest)
+            os.truncate(self.path, 0)
+            self._start = 0
 
     def last_lines(self, count: int) -> tuple[str, ...]:
         """Return the last lines that the newest process of the node wrote."""

@@ -25,7 +25,8 @@ class PortTrap:
     """Catches at most one call in each outage of a gateway. Only a test on Linux asks for that."""
 
     def __init__(self, run_dir: Path, node: int) -> None:
-        self._run_dir, self._node = run_dir, node
+        self._run_dir = run_dir
+        self._node = node
         self._socket: socket.socket | None = None
         self._is_used = False
 
@@ -46,6 +47,7 @@ class PortTrap:
             trap_file(self._run_dir, port).unlink()
 
     def _report(self, listener: socket.socket) -> None:
+        """If the listener has dropped a SYN, close it, and record the time as a client's arrival."""
         (drops,) = _DROPS.unpack(listener.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DROPS.size))
         if drops:
             self._close()
@@ -59,6 +61,7 @@ class PortTrap:
 
 
 def _deaf_listener(port: int) -> socket.socket:
+    """Return a listener that drops every SYN, because it demands the highest possible time to live."""
     with contextlib.ExitStack() as undo:
         listener = undo.enter_context(socket.socket())
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

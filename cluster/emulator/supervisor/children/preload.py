@@ -14,10 +14,18 @@ from pathlib import Path
 from cluster.emulator.supervisor.children.forker import serve
 from node.system.orphans import die_with_parent
 
-if __name__ == "__main__" and die_with_parent(int(sys.argv[3])):
+
+def main(module: str, run_dir: Path, supervisor_pid: int) -> None:
+    """Load the module's imports, report that on stdin, and serve as a forker."""
+    if not die_with_parent(supervisor_pid):
+        return
     gc.disable()  # until the code is loaded, a collection finds next to nothing
-    runpy.run_module(sys.argv[1])
+    runpy.run_module(module)
     gc.freeze()  # otherwise a collection would copy the pages that its forks share
     requests = socket.socket(fileno=0)
     requests.send(b"!")
-    serve(requests, int(sys.argv[3]), Path(sys.argv[2]), sys.argv[1])
+    serve(requests, supervisor_pid, run_dir, module)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], Path(sys.argv[2]), int(sys.argv[3]))

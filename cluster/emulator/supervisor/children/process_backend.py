@@ -1,6 +1,6 @@
 """Where the process of a node lives: on this machine, or on a host of Ray (`cluster.emulator.supervisor.hosts`).
 
-A home only starts, signals and measures. `cluster.emulator.supervisor.children.processes` says what that means.
+A backend, also called the node's *home*, only starts, signals and measures. `cluster.emulator.supervisor.children.processes` says what that means.
 
 The main thread must start the process, because Linux kills it when the *thread* that started it ends.
 SIGCHLD tells the supervisor that a process may have ended, also one on another host.
@@ -43,6 +43,16 @@ class Usage(NamedTuple):
     rss_bytes: int | None
 
 
+UNMEASURED: Final = Usage(is_frozen=False, cpu_percent=None, rss_bytes=None)
+
+
+class _TracerStop(NamedTuple):
+    """A stop in which a tracer holds a process."""
+
+    context_switches: int
+    first_seen_s: float
+
+
 class ProcessBackend(Protocol):
     """The processes of one node, one after the other. No method blocks."""
 
@@ -69,7 +79,7 @@ class ProcessBackend(Protocol):
         """Set a soft limit of the module `resource`; None: the process's own."""
 
     def usage(self) -> Usage | None:
-        """Return None if the process has ended."""
+        """Return the state and the resource use of the process; None if it has ended."""
 
     def reap(self) -> int | None:
         """Return the exit code, or the signal below zero, once. None while the process runs."""
@@ -93,43 +103,55 @@ class LocalBackend:
         self.log = NodeLog(config.data_dir / "node.log")
         self.pid: int | None = None
         self.has_process = False
-        self._config, self._module, self._paths, self._starter = config, module, paths, starter
+        self._config = config
+        self._module = module
+        self._paths = paths
+        self._starter = starter
         self._config_path = config.run_dir / f"{NUMBERED(config.node)}.json"
         self._child: Child | None = None
         self._lifeline = -1
         self._usual_limits: dict[int, int] = {}
         self._measured: psutil.Process | None = None
-        self._measured_at = self._cpu_s = 0.0
-        self._usage = Usage(False, None, None)
-        self._traced: tuple[int, float] | None = None
-        """During a tracer's stop: the process's context switches, and when the stop was first seen."""
+        self._measured_at = 0.0
+        self._cpu_s = 0.0
+        self._usage = UNMEASURED
+        self._traced: _TracerStop | None = None
 
     def configure(self, settings: Mapping[str, Any]) -> None:
         """See `ProcessBackend`."""
         self._config = replace(self._config, **settings)
 
     def spawn(self) -> None:
-        """See `ProcessBackend`."""
+        """Write the node's configuration, and start its process. Raises OSError."""
         assert self._child is None
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         self._remove_sockets()
-        read_end, write_end = os.pipe()
+        lifeline_read, lifeline_write = os.pipe()
         output = self.log.open()
         try:
-            with open(os.devnull, "rb") as nothing:
-                arguments, streams = self._arguments(read_end), (nothing.fileno(), output, output)
-                launch = Launch(self._module, arguments, streams, (read_end,), paths=self._paths)
+            with open(os.devnull, "rb") as devnull:
+                launch = Launch(
+                    self._module,
+                    self._arguments(lifeline_read),
+                    streams=(devnull.fileno(), output, output),
+                    kept=(lifeline_read,),
+                    paths=self._paths,
+                )
                 self._child = self._starter.start(launch)
         except OSError:
-            os.close(write_end)
+            os.close(lifeline_write)
             raise
         finally:
             os.close(output)
-            os.close(read_end)
-        self.pid, self.has_process = self._child.pid, True
-        self._lifeline, self._usual_limits = write_end, {}
-        self._measured, self._traced, self._usage = None, None, Usage(False, None, None)
+            os.close(lifeline_read)
+        self.pid = self._child.pid
+        self.has_process = True
+        self._lifeline = lifeline_write
+        self._usual_limits = {}
+        self._measured = None
+        self._traced = None
+        self._usage = UNMEASURED
 
     def _arguments(self, lifeline: int) -> list[str]:
         """Return the arguments of the node (`node.process.main`)."""
@@ -142,26 +164,31 @@ class LocalBackend:
             self._child.send_signal(number)
 
     def limit(self, kind: int, soft: int | None) -> None:
-        """See `ProcessBackend`."""
+        """Set a soft resource limit of the process. None restores the limit with which it started."""
         if self.pid is not None:
             usual = self._usual_limits.setdefault(kind, set_soft_limit(self.pid, kind))
             set_soft_limit(self.pid, kind, usual if soft is None else soft)
 
     def usage(self) -> Usage | None:
-        """See `ProcessBackend`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
+        """Return the state and the resource use of the process; None if it has ended.
+
+        CPU time and memory are read at most every half second, because the kernel counts CPU time in steps of 10 ms.
+        """
         if self.pid is None:
             return None
-        now, (_, cpu_percent, rss_bytes) = time.monotonic(), self._usage
+        now = time.monotonic()
+        _, cpu_percent, rss_bytes = self._usage
         try:
             if self._measured is None:
                 self._measured = psutil.Process(self.pid)
-                self._measured_at, (self._cpu_s, rss_bytes) = now, self._totals(self._measured)
+                self._cpu_s, rss_bytes = self._totals(self._measured)
+                self._measured_at = now
             elif now >= self._measured_at + MEASURE_INTERVAL_S:
                 cpu_s, rss_bytes = self._totals(self._measured)
-                cpu_percent = round(
-                    100 * max(0, cpu_s - self._cpu_s) / (now - self._measured_at), 1
-                )
-                self._measured_at, self._cpu_s = now, cpu_s
+                used_s = max(0, cpu_s - self._cpu_s)
+                cpu_percent = round(100 * used_s / (now - self._measured_at), 1)
+                self._cpu_s = cpu_s
+                self._measured_at = now
             is_frozen = self._is_frozen(self._measured, now)
         except psutil.Error:
             return None
@@ -170,11 +197,12 @@ class LocalBackend:
 
     def _totals(self, node: psutil.Process) -> tuple[float, int]:
         """Return the CPU seconds and the resident bytes of a node, with the children that run its engine."""
-        cpu_s, rss_bytes = sum(node.cpu_times()[:2]), node.memory_info().rss
+        cpu_s = _cpu_seconds(node)
+        rss_bytes = node.memory_info().rss
         if self._config.engine == BADGER:
             for child in children_of(node.pid):
                 with contextlib.suppress(psutil.Error):  # it has just ended
-                    cpu_s += sum(child.cpu_times()[:2])
+                    cpu_s += _cpu_seconds(child)
                     rss_bytes += child.memory_info().rss
         return cpu_s, rss_bytes
 
@@ -189,16 +217,20 @@ class LocalBackend:
             self._traced = None
             return status == psutil.STATUS_STOPPED
         switches = sum(process.num_ctx_switches())
-        if self._traced is None or self._traced[0] != switches:
-            self._traced = switches, now
-        return self._usage.is_frozen or now >= self._traced[1] + TRACED_S
+        if self._traced is None or self._traced.context_switches != switches:
+            self._traced = _TracerStop(switches, now)
+        return self._usage.is_frozen or now >= self._traced.first_seen_s + TRACED_S
 
     def reap(self) -> int | None:
-        """See `ProcessBackend`."""
-        if self._child is None or (code := self._child.poll()) is None:
+        """Return the exit code once, if the process has ended. A signal is below zero."""
+        code = self._child.poll() if self._child else None
+        if code is None:
             return None
         os.close(self._lifeline)
-        self._child, self.pid, self.has_process, self._lifeline = None, None, False, -1
+        self._lifeline = -1
+        self._child = None
+        self.pid = None
+        self.has_process = False
         return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
@@ -216,3 +248,8 @@ class LocalBackend:
         for path in self._config_path.parent.glob(f"{NUMBERED(self._config.node)}.*"):
             if path.is_socket():
                 path.unlink(missing_ok=True)
+
+
+def _cpu_seconds(process: psutil.Process) -> float:
+    times = process.cpu_times()
+    return times.user + times.system

@@ -48,7 +48,9 @@ class Exited:
     @property
     def number(self) -> int:
         """Return the exit code, or the signal's number below zero."""
-        return -self.signal if self.signal is not None else self.code or 0
+        if self.signal is not None:
+            return -self.signal
+        return self.code or 0
 
     @override
     def __str__(self) -> str:
@@ -56,9 +58,10 @@ class Exited:
             return f"signal {signal.Signals(self.signal).name}"
         if self.code == NodeExit.DECLARED_EXIT:  # it is shown only if the recipe does not excuse it
             return f"exit {self.code}"
-        known = {int(member): member.name.lower().replace("_", " ") for member in NodeExit}
-        name = known.get(self.code if self.code is not None else -1)
-        return f"exit {self.code}" + (f" ({name})" if name else "")
+        for known in NodeExit:
+            if known == self.code:
+                return f"exit {self.code} ({known.name.lower().replace('_', ' ')})"
+        return f"exit {self.code}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +169,7 @@ class NodeProgram:
 class NodeProcess:
     """The present and all earlier processes of one node. For the supervisor's main thread only.
 
-    A *life* of a node is the time from one start of its process to the end of that process.
+    Each process is one *incarnation* of the node. They are numbered from 1, and `starts` is the newest number.
     """
 
     def __init__(self, node: int, home: ProcessBackend) -> None:
@@ -212,7 +215,7 @@ class NodeProcess:
 
     @property
     def exited(self) -> Exited | None:
-        """How the last life ended; None while alive or before the first."""
+        """How the last process ended; None while alive or before the first."""
         return self._exited
 
     @property
@@ -222,7 +225,7 @@ class NodeProcess:
 
     @property
     def is_suspended(self) -> bool:
-        """Whether the process is frozen, or held back."""
+        """Whether the process is frozen, or stopped for a moment by `hold_back`."""
         return self._state is ProcessState.FROZEN or self._held_back
 
     @property
@@ -234,22 +237,28 @@ class NodeProcess:
         """Return the limit that faults have set with `limit`."""
         return min(self._limits.get(kind, {}).values(), default=None)
 
-    def lives(self, life: int) -> bool:
-        """Tell whether the process of the start with this number still exists."""
-        return self.alive and self._starts == life
+    def lives(self, incarnation: int) -> bool:
+        """Tell whether the process with this number (see `starts`) still exists."""
+        return self.alive and self._starts == incarnation
 
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
         self.spawned_ns = time.monotonic_ns()
         self.home.spawn()
-        self._begin_life()
+        self._begin_incarnation()
+
+    def end_plan(self) -> None:
+        """Record that the planned work on this node is finished."""
+        self.plan = NO_PLAN
 
     def fail_to_start(self, why: str) -> None:
         """Record that the start failed, and why. There is no exit code, since there was no process."""
-        self._exited, self._last_log = None, (why,)
+        self._exited = None
+        self._last_log = (why,)
         self._become(ProcessState.CRASHED, "system")
 
-    def _begin_life(self) -> None:
+    def _begin_incarnation(self) -> None:
+        """Count a new process, and reset all that belonged to the previous one."""
         self._starts += 1
         self._limits = {}
         self._intent = "none"
@@ -261,7 +270,8 @@ class NodeProcess:
 
     def ask_to_stop(self) -> None:
         """Send SIGTERM for a clean stop. Thaw a frozen process first, or it would not get the signal."""
-        self._intent, self._thaw_asked = "stop", True
+        self._intent = "stop"
+        self._thaw_asked = True
         self.home.signal(signal.SIGCONT)
         self.home.signal(signal.SIGTERM)
 
@@ -276,13 +286,15 @@ class NodeProcess:
 
     def freeze(self) -> None:
         """Send SIGSTOP. `observe` tells when the process has stopped."""
-        self._freeze_asked, self._thaw_asked = True, False
+        self._freeze_asked = True
+        self._thaw_asked = False
         self.home.signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
         """Send SIGCONT."""
         self.thawed_ns = time.monotonic_ns()
-        self._freeze_asked, self._thaw_asked = False, True
+        self._freeze_asked = False
+        self._thaw_asked = True
         self.home.signal(signal.SIGCONT)
 
     def hold_back(self) -> bool:
@@ -303,15 +315,20 @@ class NodeProcess:
         """Set a soft limit of the module `resource` for a fault; None ends it. The lowest limit counts."""
         if self.alive:
             limits = self._limits.setdefault(kind, {})
-            limits.pop(fault, None)
-            limits |= {} if soft is None else {fault: soft}
+            if soft is None:
+                limits.pop(fault, None)
+            else:
+                limits[fault] = soft
             self.home.limit(kind, self.soft_limit(kind))
 
     def reap(self) -> Exited | None:
         """If the process has ended, record that and return how it ended."""
         if (code := self.home.reap()) is None:
             return None
-        self._exited = exited = Exited(None, -code) if code < 0 else Exited(int(code), None)
+        exited = (
+            Exited(code=None, signal=-code) if code < 0 else Exited(code=int(code), signal=None)
+        )
+        self._exited = exited
         self._cpu_percent = self._rss_bytes = None
         state, cause = _classify(self._intent, exited)
         if state is ProcessState.CRASHED:
@@ -320,21 +337,28 @@ class NodeProcess:
         return exited
 
     def observe(self) -> ProcessState:
-        """Ask the kernel about the process: frozen or not, CPU time, memory."""
-        if not self.alive or (usage := self.home.usage()) is None:
+        """Ask the kernel whether the process is frozen, and about its CPU time and memory. Return the new state."""
+        usage = self.home.usage() if self.alive else None
+        if usage is None:
             return self._state  # if the process has ended, `reap` will tell how
-        frozen, self._cpu_percent, self._rss_bytes = usage
-        frozen &= self._freeze_asked or not self._held_back
-        is_dying = self._intent == "kill" and not self._thaw_asked  # SIGKILL wakes a frozen process
-        if frozen and self._state is ProcessState.RUNNING:
+        self._cpu_percent = usage.cpu_percent
+        self._rss_bytes = usage.rss_bytes
+        is_only_held_back = self._held_back and not self._freeze_asked
+        is_frozen = usage.is_frozen and not is_only_held_back
+        # SIGKILL wakes a frozen process for a moment. That must not be reported as a thaw.
+        is_dying = self._intent == "kill" and not self._thaw_asked
+        if self._state is ProcessState.RUNNING and is_frozen:
             self._become(ProcessState.FROZEN, "user" if self._freeze_asked else "system")
-        elif not (frozen or is_dying) and self._state is ProcessState.FROZEN:
+        elif self._state is ProcessState.FROZEN and not is_frozen and not is_dying:
             self._become(ProcessState.RUNNING, "user" if self._thaw_asked else "system")
             self._thaw_asked = False
         return self._state
 
     def _become(self, state: ProcessState, cause: Cause) -> None:
-        self._state, self._cause, self._since_unix_ms = state, cause, cluster_time.unix_ms()
+        """Enter a state. Anything but a user's start or clean stop ends the planned work on the node."""
+        self._state = state
+        self._cause = cause
+        self._since_unix_ms = cluster_time.unix_ms()
         if cause != "user" or state not in (ProcessState.RUNNING, ProcessState.STOPPED):
             self.plan = NO_PLAN
 
@@ -358,11 +382,11 @@ class NodeProcess:
 
 
 def _classify(intent: Intent, exited: Exited) -> tuple[ProcessState, Cause]:
-    """Return the name of an end; the table at the top of this file has the rules."""
+    """Return the state and the cause after the end of a process. The table at the top of this file has the rules."""
     if intent == "kill" and exited.signal == signal.SIGKILL:
         return ProcessState.KILLED, "user"
-    is_willing = exited.code in (NodeExit.CLEAN, NodeExit.DECLARED_EXIT)
-    if intent in ("stop", "kill") and (is_willing or exited.signal == signal.SIGTERM):
+    exited_cleanly = exited.code in (NodeExit.CLEAN, NodeExit.DECLARED_EXIT)
+    if intent in ("stop", "kill") and (exited_cleanly or exited.signal == signal.SIGTERM):
         return ProcessState.STOPPED, "user"
     if exited.code == 0:
         return ProcessState.STOPPED, "system"

@@ -24,10 +24,15 @@ def sidecars_of(
     spec: ClusterSpec, run_dir: Path, events: EventLog, starter: Starter
 ) -> list[Sidecar]:
     """Return the sidecars that a cluster shall have."""
-    modules = {"the archiver": plugins.ARCHIVER} if spec.has_archiver else {}
-    modules |= {"the exporter": plugins.EXPORTER} if spec.metrics else {}
-    modules |= {f"the {name} port": plugins.server_of(name) for name in spec.services}
-    modules |= {"the workload": plugins.WORKLOAD} if spec.workload else {}
+    modules = {}
+    if spec.has_archiver:
+        modules["the archiver"] = plugins.ARCHIVER
+    if spec.metrics:
+        modules["the exporter"] = plugins.EXPORTER
+    for service in spec.services:
+        modules[f"the {service} port"] = plugins.server_of(service)
+    if spec.workload:
+        modules["the workload"] = plugins.WORKLOAD
     return [
         Sidecar(name, launch_of(module, run_dir), events, starter)
         for name, module in modules.items()
@@ -36,14 +41,19 @@ def sidecars_of(
 
 def launch_of(module: str, run_dir: Path) -> Launch:
     """Return how a sidecar is started."""
-    return Launch(module, (str(run_dir), str(os.getpid())), (0, 1, subprocess.PIPE))
+    return Launch(
+        module, arguments=(str(run_dir), str(os.getpid())), streams=(0, 1, subprocess.PIPE)
+    )
 
 
 class Sidecar:
     """Keeps one process running."""
 
     def __init__(self, name: str, launch: Launch, events: EventLog, starter: Starter) -> None:
-        self.name, self._launch, self._events, self._starter = name, launch, events, starter
+        self.name = name
+        self._launch = launch
+        self._events = events
+        self._starter = starter
         self._process: Child | None = None
         self._start_at = 0.0
         self.failure = ""
@@ -52,13 +62,16 @@ class Sidecar:
         """Whether any of its processes has reported its start."""
 
     def note_start(self, pid: int | None) -> None:
-        """Take the report of a process, if it is ours."""
-        self.has_started |= self._process is not None and self._process.pid == pid
+        """Record that the process `pid` has reported its start, if it is this sidecar's."""
+        if self._process is not None and self._process.pid == pid:
+            self.has_started = True
 
     def step(self) -> None:
-        """Start the process if it does not run."""
-        if (process := self._process) is not None and process.returncode is not None:
-            self._process, text = None, f"{self.name} {process.describe_end()}"
+        """Report the end of the process, and start a new one when that is due."""
+        process = self._process
+        if process is not None and process.returncode is not None:
+            self._process = None
+            text = f"{self.name} {process.describe_end()}"
             self.failure = text if process.has_failed else ""
             self._events.add("gateway", f"{text}; restarting it", cause="system")
         if self._process is None and time.monotonic() >= self._start_at:

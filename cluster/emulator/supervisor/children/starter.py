@@ -40,6 +40,8 @@ _PRELOAD_MODULE: Final = f"{__package__}.preload"
 
 @dataclass(slots=True)
 class _Forker:
+    """The supervisor's handle on one forker process."""
+
     process: Child
     requests: socket.socket
     is_loading: bool
@@ -57,7 +59,7 @@ class _Forker:
             theirs.close()
             if not (answer := ours.recv(16)):
                 raise ChildProcessError("it did not fork")
-            ours.send(b"!")
+            ours.send(b"!")  # without this confirmation, the child exits
             return int(answer)
 
 
@@ -69,7 +71,10 @@ class Starter:
         """By the module that they start."""
         self._children: dict[int, Child] = {}
         self._spawned: set[int] = set()
-        self._has_adopted = self._reaps_orphans = False
+        """The pids of the children that are new interpreters. The watchdog ends these."""
+        self._has_adopted = False
+        """Whether this process has ever adopted orphans, and so may have children that it did not start."""
+        self._reaps_orphans = False
         self._watchdog = Watchdog()
 
     def open_forker(self, module: str, run_dir: Path) -> None:
@@ -106,11 +111,13 @@ class Starter:
             ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
             with theirs:
                 arguments = module, str(run_dir), str(os.getpid())
-                launch = Launch(_PRELOAD_MODULE, arguments, (theirs.fileno(), 1, 2), (), variables)
+                launch = Launch(
+                    _PRELOAD_MODULE, arguments, streams=(theirs.fileno(), 1, 2), variables=variables
+                )
                 self._forkers[module] = _Forker(self.start(launch), ours, is_loading=True)
 
     def is_loading(self, module: str) -> bool:
-        """Tell whether `start` would be quicker after a wait."""
+        """Tell whether the forker for a module is still loading it. A start is quicker after that."""
         forker = self._forkers.get(module)
         return forker is not None and forker.is_loading and not is_frozen(forker.process.pid)
 
@@ -119,11 +126,13 @@ class Starter:
         stderr = -1
         with contextlib.ExitStack() as always, contextlib.ExitStack() as undo:
             if launch.streams[2] == subprocess.PIPE:
-                stderr, its_stderr = os.pipe()
+                stderr, child_stderr = os.pipe()
                 undo.callback(os.close, stderr)
-                always.callback(os.close, its_stderr)
+                always.callback(os.close, child_stderr)
                 os.set_blocking(stderr, False)
-                launch = msgspec.structs.replace(launch, streams=(*launch.streams[:2], its_stderr))
+                launch = msgspec.structs.replace(
+                    launch, streams=(*launch.streams[:2], child_stderr)
+                )
             pid = self._fork(launch) or self._spawn(launch)
             undo.pop_all()
         self._children[pid] = child = Child(pid, stderr)
@@ -131,8 +140,10 @@ class Starter:
         return child
 
     def _fork(self, launch: Launch) -> int | None:
+        """Start a process through the module's own forker, or else the general one. Return its pid; None if neither can."""
         for module in (launch.module, _ANY_MODULE):
-            if (forker := self._forkers.get(module)) is not None and not forker.is_loading:
+            forker = self._forkers.get(module)
+            if forker is not None and not forker.is_loading:
                 self._has_adopted = True
                 adopt_orphans()
                 try:
@@ -146,6 +157,7 @@ class Starter:
         return None
 
     def _spawn(self, launch: Launch) -> int:
+        """Start a process as a new interpreter, and return its pid."""
         stdin, stdout, stderr = launch.streams
         process = subprocess.Popen(
             launch.command,
@@ -163,11 +175,13 @@ class Starter:
     @property
     def descriptors(self) -> set[int]:
         """What `receive` waits for."""
-        loading = {each.requests.fileno() for each in self._forkers.values() if each.is_loading}
+        loading = {
+            forker.requests.fileno() for forker in self._forkers.values() if forker.is_loading
+        }
         return loading | {child.stderr for child in self._children.values() if child.stderr >= 0}
 
     def receive(self, ready: Container[object]) -> None:
-        """Take the news of the children. `ready` has the `descriptors` that are readable."""
+        """Note which forkers have finished loading, and copy the children's stderr. `ready` has the readable `descriptors`."""
         for forker in self._forkers.values():
             if forker.requests.fileno() in ready:
                 forker.is_loading = False
@@ -177,11 +191,13 @@ class Starter:
 
     def reap(self) -> None:
         """Give each child that has ended its `returncode`. Call it after SIGCHLD."""
-        if self._has_adopted:  # perhaps also strangers, such as the program of a dead node
+        if self._has_adopted:  # this also reaps adopted orphans, such as the program of a dead node
             for pid, code in reap_children().items():
                 if pid in self._children:
                     self._children[pid].record_end(code)
-        self._children = {pid: each for pid, each in self._children.items() if each.poll() is None}
+        self._children = {
+            pid: child for pid, child in self._children.items() if child.poll() is None
+        }
         for module, forker in list(self._forkers.items()):
             if forker.process.returncode is not None:
                 say(
@@ -191,6 +207,7 @@ class Starter:
         self._update_watchdog()
 
     def _update_watchdog(self) -> None:
+        """Tell the watchdog which of the new interpreters still run."""
         self._spawned &= {pid for pid, child in self._children.items() if child.returncode is None}
         try:
             self._watchdog.guard(self._spawned)

@@ -158,7 +158,6 @@ class Faults:
         self._with_outside_data: set[int] = set()
         self._rules: list[Rule] = []
         self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
-        operations.observer.faults = self.standing
 
     @property
     def procedures_of_kind(self) -> Mapping[str, Procedure]:

@@ -17,56 +17,66 @@ from node.console import say
 if TYPE_CHECKING:
     from cluster.client.connections import Endpoints
 
-LOOK_S: Final = 5.0
-"""Two looks find a transaction. Kafka searches for expired ones every 10 s."""
+CHECK_INTERVAL_S: Final = 5.0
+"""A stuck transaction is found by two checks in a row. Kafka searches for expired ones every 10 s."""
 
 
 class AbandonedTransactions:
-    """It has a thread and connections only while a partition is stuck."""
+    """Finds stuck partitions, and ends their expired transactions in a thread that runs only while there are any."""
 
     def __init__(
         self, frame: Callable[[], ClusterFrame], endpoints: Callable[[], Endpoints]
     ) -> None:
-        self._frame, self._endpoints = frame, endpoints
-        self._look_at = time.monotonic() + LOOK_S
-        self._open: set[tuple[int, int]] = set()
-        """The id and the last stable offset of each partition that had an open transaction."""
+        self._frame = frame
+        self._endpoints = endpoints
+        self._next_check_s = time.monotonic() + CHECK_INTERVAL_S
+        self._stable_offsets: set[tuple[int, int]] = set()
+        """The id and the last stable offset of each partition that had an open transaction at the last check."""
         self._stuck: set[int] = set()
+        """The ids of the stuck partitions. The main thread replaces the set, and the other thread reads it."""
         self._thread: threading.Thread | None = None
 
     def step(self) -> None:
-        """Look for stuck partitions, if it is time. This does not block."""
-        if time.monotonic() < self._look_at:
+        """Check for stuck partitions, if that is due. This does not block."""
+        if time.monotonic() < self._next_check_s:
             return
-        self._look_at, frame, before = time.monotonic() + LOOK_S, self._frame(), self._open
-        self._open = {
-            (x.id, x.released - x.unstable)
-            for x in dlog.partitions(frame)
-            if x.unstable and x.phase == "active" and not x.problem
+        self._next_check_s = time.monotonic() + CHECK_INTERVAL_S
+        frame = self._frame()
+        stable_offsets = {
+            (partition.id, partition.released - partition.unstable)
+            for partition in dlog.partitions(frame)
+            if partition.unstable and partition.phase == "active" and not partition.problem
         }
-        # These may have no row in the status.
-        held = {x for report in dlog.reports(frame).values() for x in report.held}
-        self._stuck = held | {partition for partition, _ in before & self._open}
-        if self._stuck and not (self._thread and self._thread.is_alive()):
+        stuck = {partition_id for partition_id, _ in stable_offsets & self._stable_offsets}
+        for report in dlog.reports(frame).values():
+            stuck.update(report.held)  # the status may have no row for these partitions
+        self._stable_offsets = stable_offsets
+        self._stuck = stuck
+        is_settling = self._thread is not None and self._thread.is_alive()
+        if stuck and not is_settling:
             self._thread = threading.Thread(
                 target=self._settle, args=(self._endpoints(),), daemon=True
             )
             self._thread.start()
 
     def _settle(self, endpoints: Endpoints) -> None:
+        """End the expired transactions of the stuck partitions until none is stuck. Runs in its own thread."""
         from cluster.client.dlog.admin import Admin
         from cluster.client.types import ClientError
 
-        problem = ""
+        last_error = ""
         with Admin(endpoints) as admin:
             while stuck := self._stuck:
                 try:
                     for log in admin.logs():
-                        admin.settled(
-                            log, [n for n, x in enumerate(log.partitions) if x.id in stuck]
-                        )
+                        stuck_numbers = [
+                            number
+                            for number, partition in enumerate(log.partitions)
+                            if partition.id in stuck
+                        ]
+                        admin.settled(log, stuck_numbers)
                 except ClientError as error:
-                    if problem != str(error):
+                    if last_error != str(error):
                         say(f"expired transactions cannot be ended yet: {error}")
-                    problem = str(error)
-                time.sleep(LOOK_S)
+                    last_error = str(error)
+                time.sleep(CHECK_INTERVAL_S)

@@ -1,4 +1,4 @@
-"""Completes what nodes report about their catch-up, and tells each end in one event.
+"""Completes what nodes report about their catch-up, and adds one event when a catch-up ends.
 
 A node times its own phases (`node.status.catch_up_meter`), so a slow supervisor does not change them. Only what it
 cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.
@@ -28,102 +28,132 @@ from node.status.metrics import NodeSnapshot
 from node.system import cluster_time
 
 NOTICED_NS_MAX: Final = 3_000_000_000
-"""A return that begins later than this after the end of a fault has another cause."""
-_NOTHING: Final = ReturnPhase(WAITING)
+"""A catch-up that begins later than this after the end of a fault has another cause."""
+_NO_LEAD_IN: Final = ReturnPhase(WAITING)
 
 
 @dataclass(slots=True)
-class _Life:
-    """One process of a node."""
+class _Tracked:
+    """What is known about the catch-up of one process."""
 
     spawned_ns: int
     is_founder: bool
-    """Whether it began with the cluster. If it also has no log, it returns from nowhere."""
-    incarnation: int = 0
-    """The first one. A node can also restart within its process."""
+    """Whether the process started with the cluster. If it also has no log, it has nothing to catch up on."""
+    first_incarnation: int = 0
+    """A node can also restart within its process, and then has a new incarnation."""
     report: ReturnSnapshot | None = None
-    way: CatchUp | None = None
+    """The node's own newest report."""
+    catch_up: CatchUp | None = None
+    """That report, with the lead-in."""
     healed_ns: int = 0
-    """When its last fault of the network ended."""
-    unseen: ReturnPhase = _NOTHING
-    """What came before the beginning of `report`."""
+    """When the last fault of the node's links ended."""
+    lead_in: ReturnPhase = _NO_LEAD_IN
+    """The time before the beginning of `report`, which the node could not measure."""
 
 
 class CatchUpWatch:
-    """The newest return of each living process. Main thread."""
+    """The newest catch-up of each living process. Main thread."""
 
     def __init__(self, events: EventLog, founders: set[int], run_dir: Path | None) -> None:
         """`founders` are the nodes that start with the supervisor."""
-        self._events, self._founders, self._run_dir = events, founders, run_dir
-        self._lives: dict[int, _Life] = {}
+        self._events = events
+        self._founders = founders
+        self._run_dir = run_dir
+        self._tracked: dict[int, _Tracked] = {}
 
     def healed(self, nodes: set[int], at_ns: int) -> None:
         """Note that a fault of these nodes' links has ended."""
-        for node in nodes & self._lives.keys():
-            self._lives[node].healed_ns = at_ns
+        for node in nodes & self._tracked.keys():
+            self._tracked[node].healed_ns = at_ns
 
     def forget(self, process: NodeProcess) -> None:
-        """Note that a process has begun or ended. An unfinished return ends without an event."""
-        self._lives.pop(process.node, None)
+        """Note that a process has started or ended. An unfinished catch-up ends without an event."""
+        node = process.node
+        self._tracked.pop(node, None)
         if process.alive:
-            self._lives[process.node] = _Life(process.spawned_ns, process.node in self._founders)
-            self._founders.discard(process.node)
+            self._tracked[node] = _Tracked(process.spawned_ns, is_founder=node in self._founders)
+            self._founders.discard(node)
         elif self._run_dir is not None:
             with contextlib.suppress(OSError):  # only a death during a slow start leaves the file
-                progress_path(self._run_dir, process.node).unlink()
+                progress_path(self._run_dir, node).unlink()
 
     def take(self, snapshot: NodeSnapshot, clock_ahead_ns: int, thawed_ns: int = 0) -> None:
-        """Take a status of the present process."""
-        life, report, node = self._lives.get(snapshot.node), snapshot.return_report, snapshot.node
-        if life is None or report is None or report == life.report:
+        """Update a node's catch-up from a status of its current process. Add the event if it has ended."""
+        tracked = self._tracked.get(snapshot.node)
+        report = snapshot.return_report
+        if tracked is None or report is None or report == tracked.report:
             return
-        life.incarnation = life.incarnation or snapshot.incarnation
-        is_start = (report.number, snapshot.incarnation) == (1, life.incarnation)
+        tracked.first_incarnation = tracked.first_incarnation or snapshot.incarnation
+        follows_spawn = report.number == 1 and snapshot.incarnation == tracked.first_incarnation
         began_ns = report.began_ns - clock_ahead_ns
-        if is_start:
-            life.unseen = ReturnPhase(STARTING, began_ns - life.spawned_ns)
-        elif life.report is None or life.report.began_ns != report.began_ns:
-            freed_ns = max(life.healed_ns, thawed_ns)
-            is_first = life.report is None or life.report.began_ns - clock_ahead_ns < freed_ns
-            waited = ReturnPhase(WAITING, began_ns - freed_ns)
-            life.unseen = waited if is_first and waited.ns < NOTICED_NS_MAX else _NOTHING
-        life.report, life.way = report, None
-        if is_start and life.is_founder and not snapshot.wal.recovered_frames:
+        if follows_spawn:
+            tracked.lead_in = ReturnPhase(STARTING, began_ns - tracked.spawned_ns)
+        elif tracked.report is None or tracked.report.began_ns != report.began_ns:
+            previous_ns = tracked.report.began_ns - clock_ahead_ns if tracked.report else None
+            fault_ended_ns = max(tracked.healed_ns, thawed_ns)
+            tracked.lead_in = _wait_after_fault(fault_ended_ns, began_ns, previous_ns)
+        tracked.report = report
+        if follows_spawn and tracked.is_founder and not snapshot.wal.recovered_frames:
+            tracked.catch_up = None  # a node of a new cluster has missed nothing
             return
-        life.way = way = _way(node, replace(report, began_ns=began_ns), life.unseen)
-        if way.is_over:
-            self._events.add(
-                CAUGHT_UP,
-                f"{NUMBERED(node)} {time_text(way)}",
-                cause="system",
-                node=node,
-                effect=fetched_text(way),
-                ago_s=max(0, cluster_time.unix_s() - way.began_unix_ms / 1000 - way.seconds),
-            )
+        tracked.catch_up = _catch_up_of(
+            snapshot.node, replace(report, began_ns=began_ns), tracked.lead_in
+        )
+        if tracked.catch_up.is_over:
+            self._report_end(snapshot.node, tracked.catch_up)
+
+    def _report_end(self, node: int, catch_up: CatchUp) -> None:
+        """Add the event for a finished catch-up, dated at its end."""
+        ended_unix_s = catch_up.began_unix_ms / 1000 + catch_up.seconds
+        self._events.add(
+            CAUGHT_UP,
+            f"{NUMBERED(node)} {time_text(catch_up)}",
+            cause="system",
+            node=node,
+            effect=fetched_text(catch_up),
+            ago_s=max(0, cluster_time.unix_s() - ended_unix_s),
+        )
 
     def of(self, process: NodeProcess) -> CatchUp | None:
-        """Return the present or last return of a node's process."""
-        if (life := self._lives.get(process.node)) is None:
+        """Return the current or last catch-up of a node's process."""
+        tracked = self._tracked.get(process.node)
+        if tracked is None:
             return None
-        if life.report is None and self._run_dir is not None:
-            # The file may be missing or half written. Then the last reading stays.
+        if tracked.report is None and self._run_dir is not None:
+            # A node that is still starting sends no status, and writes its progress to a file instead.
+            # If that file is missing or half written, the last reading stays.
             with contextlib.suppress(OSError, msgspec.DecodeError):
                 text = progress_path(self._run_dir, process.node).read_bytes()
                 pid, report = msgspec.json.decode(text, type=tuple[int, ReturnSnapshot])
                 if pid == process.pid:
-                    life.way = _way(
-                        process.node,
-                        report,
-                        ReturnPhase(STARTING, report.began_ns - life.spawned_ns),
-                    )
-        return life.way
+                    lead_in = ReturnPhase(STARTING, report.began_ns - tracked.spawned_ns)
+                    tracked.catch_up = _catch_up_of(process.node, report, lead_in)
+        return tracked.catch_up
 
 
-def _way(node: int, report: ReturnSnapshot, unseen: ReturnPhase) -> CatchUp:
-    phases, began_ns = report.phases, report.began_ns
-    if unseen.ns > 0:
-        named = {phase.name: phase for phase in phases}
-        named[unseen.name] = replace(unseen, ns=unseen.ns + named.get(unseen.name, _NOTHING).ns)
-        phases, began_ns = tuple(named[x] for x in PHASES if x in named), began_ns - unseen.ns
-    unix_ms = (cluster_time.unix_ns() - time.monotonic_ns() + began_ns) // 1_000_000
-    return CatchUp(node, unix_ms, phases, report.phase, report.share, report.snapshots)
+def _wait_after_fault(
+    fault_ended_ns: int, began_ns: int, previous_began_ns: int | None
+) -> ReturnPhase:
+    """Return the time from the end of a fault to the beginning of a catch-up, if that fault has caused it.
+
+    A fault causes only the first catch-up after its end, and only one that begins soon.
+    """
+    is_first = previous_began_ns is None or previous_began_ns < fault_ended_ns
+    waited_ns = began_ns - fault_ended_ns
+    if is_first and waited_ns < NOTICED_NS_MAX:
+        return ReturnPhase(WAITING, waited_ns)
+    return _NO_LEAD_IN
+
+
+def _catch_up_of(node: int, report: ReturnSnapshot, lead_in: ReturnPhase) -> CatchUp:
+    """Combine a node's report with the time before it. That time is added to the phase of the same name."""
+    phases = report.phases
+    began_ns = report.began_ns
+    if lead_in.ns > 0:
+        by_name = {phase.name: phase for phase in phases}
+        reported_ns = by_name[lead_in.name].ns if lead_in.name in by_name else 0
+        by_name[lead_in.name] = replace(lead_in, ns=lead_in.ns + reported_ns)
+        phases = tuple(by_name[name] for name in PHASES if name in by_name)
+        began_ns -= lead_in.ns
+    began_unix_ms = (cluster_time.unix_ns() - time.monotonic_ns() + began_ns) // 1_000_000
+    return CatchUp(node, began_unix_ms, phases, report.phase, report.share, report.snapshots)

@@ -21,13 +21,18 @@ REBALANCE_S: Final = 300.0
 
 @dataclass(slots=True)
 class _Broker:
+    """The session of one broker. An *absence* lasts from its fencing until it registers again."""
+
     is_new: bool = True
-    """Whether its first process is still starting. That is no silence."""
+    """Whether its first process is still starting. It then counts as sending heartbeats."""
     is_dead: bool = False
+    """Whether the process that holds the session has ended."""
     expires_at: float | None = None
+    """When the session ends; None while heartbeats arrive."""
     absence: Absence | None = None
+    """The newest absence since the last rebalance."""
     earlier: tuple[Absence, ...] = ()
-    """All since the last rebalance. Even the oldest one can make a replica stale."""
+    """The absences before it. Even the oldest one can make a replica stale."""
 
     @property
     def absences(self) -> tuple[Absence, ...]:
@@ -43,7 +48,7 @@ def _stalls_writes(fault: FaultTruth) -> bool:
 
 
 class Controller:
-    """Times are monotonic seconds."""
+    """The sessions of all brokers. Times are monotonic seconds."""
 
     def __init__(self, session_ms: int) -> None:
         """A session counts from the broker's last heartbeat. 0: the cluster has no brokers."""
@@ -53,21 +58,23 @@ class Controller:
         """By the number of a fault: the brokers that it keeps from coordinating."""
         self._session_s = session_ms / 1000
         self._brokers: dict[int, _Broker] = {}
-        self._changes = 0
+        self._logical_time = 0
+        """A logical clock that orders fencings, registrations and the creation of partitions."""
         self._rebalance_at = 0.0
         self._created: dict[int, int] = {}
-        """By partition: the value of `_changes` when a frame first had it."""
+        """By partition: the value of `_logical_time` when a frame first had it."""
 
     def ended(self, node: int, state: ProcessState, now: float) -> None:
-        """Note the end of a process. The next one may run before a frame shows that."""
+        """Note the end of a broker's process. Frames could miss it, because the next process may run before the next frame."""
         broker = self._brokers.setdefault(node, _Broker())
         if broker.is_fenced:
             return
         if state is ProcessState.STOPPED and not broker.is_dead:
-            self._changes += 1
+            self._logical_time += 1
             self._fence(node)
         else:
-            broker.is_new, broker.is_dead = False, True
+            broker.is_new = False
+            broker.is_dead = True
             broker.expires_at = broker.expires_at or self._end_of_session(now)
 
     def expire_sessions(self, now: float) -> None:
@@ -81,75 +88,103 @@ class Controller:
         self._rebalance_at = 0.0
 
     def marked(self, frame: ClusterFrame, now: float) -> ClusterFrame:
-        """Renew and end sessions. Return the frame with them."""
+        """Renew and end the brokers' sessions according to a frame. Return the frame with those sessions."""
         if not self._session_s:
             return frame
         learners = frame.learners()
-        brokers = self._brokers = {
-            x.node: self._brokers.get(x.node, _Broker())
-            for x in frame.nodes
-            if x.node not in learners
+        self._brokers = {
+            node_frame.node: self._brokers.get(node_frame.node, _Broker())
+            for node_frame in frame.nodes
+            if node_frame.node not in learners
         }
         heard = self._heard(frame)
-        self._changes += 1
-        for node, broker in brokers.items():
+        self._renew_or_fence(heard, now)
+        self._note_partitions(frame)
+        self._register(heard, now)
+        self._rebalance_if_due(now)
+        return replace(frame, brokers=self._sessions(frame))
+
+    def _renew_or_fence(self, heard: set[int], now: float) -> None:
+        """Renew the sessions of the brokers in `heard`, and fence the others when their sessions expire."""
+        self._logical_time += 1
+        for node, broker in self._brokers.items():
             if broker.is_fenced or (node in heard and not broker.is_dead):
                 broker.expires_at = None
             elif broker.expires_at is None:
                 broker.expires_at = self._end_of_session(now)
             elif now >= broker.expires_at:
                 self._fence(node)
-        self._note_partitions(frame)
-        self._register(heard, now)
-        has_absences = any(x.absence for x in brokers.values())
-        sessions = BrokerSessions(
-            registered=tuple(node for node, x in brokers.items() if not x.is_fenced),
-            silent=tuple(node for node, x in brokers.items() if x.expires_at is not None),
-            dead=tuple(node for node, x in brokers.items() if x.is_dead),
-            absences=tuple(one for x in brokers.values() for one in x.absences),
-            moved=tuple(x for moves in reversed(self.moved.values()) for x in moves.items()),
+
+    def _sessions(self, frame: ClusterFrame) -> BrokerSessions:
+        """Return what the gateways need to know about the brokers."""
+        brokers = self._brokers
+        absences = tuple(absence for broker in brokers.values() for absence in broker.absences)
+        stalls = [fault for fault in frame.faults if _stalls_writes(fault)]
+        return BrokerSessions(
+            registered=tuple(node for node, broker in brokers.items() if not broker.is_fenced),
+            silent=tuple(node for node, broker in brokers.items() if broker.expires_at is not None),
+            dead=tuple(node for node, broker in brokers.items() if broker.is_dead),
+            absences=absences,
+            moved=tuple(move for moves in reversed(self.moved.values()) for move in moves.items()),
             relieved=tuple(node for nodes in self.relieved.values() for node in nodes),
-            stalled=tuple(node for x in frame.faults if _stalls_writes(x) for node in x.nodes),
-            created=tuple(sorted(self._created.items())) if has_absences else None,
+            stalled=tuple(node for fault in stalls for node in fault.nodes),
+            created=tuple(sorted(self._created.items())) if absences else None,
         )
-        return replace(frame, brokers=sessions)
 
     def _note_partitions(self, frame: ClusterFrame) -> None:
-        """Note new partitions. Forget removed ones only while all is well: a node that starts knows none."""
-        listed = {x for report in reports(frame).values() for x, _ in report.checked}
-        if not any(x.absence or x.expires_at for x in self._brokers.values()):
+        """Record when each partition first appears in a frame.
+
+        Partitions that the frame lacks are forgotten only while all brokers are healthy, because a node
+        that is starting reports no partitions at all.
+        """
+        if not any(broker.absence or broker.expires_at for broker in self._brokers.values()):
             self._created.clear()
-        self._created = dict.fromkeys(listed, self._changes) | self._created
+        for report in reports(frame).values():
+            for partition, _ in report.checked:
+                self._created.setdefault(partition, self._logical_time)
 
     def _end_of_session(self, failed_at: float) -> float:
-        since_heartbeat_s = (
-            failed_at % (HEARTBEAT_SHARE * self._session_s) if self._session_s else 0
-        )
-        return failed_at - since_heartbeat_s + self._session_s
+        """Return when the session of a broker that failed at this time ends: one timeout after its last heartbeat."""
+        if not self._session_s:
+            return failed_at
+        heartbeat_interval_s = HEARTBEAT_SHARE * self._session_s
+        last_heartbeat_at = failed_at - failed_at % heartbeat_interval_s
+        return last_heartbeat_at + self._session_s
 
     def _heard(self, frame: ClusterFrame) -> set[int]:
-        heard, following = set(frame.in_service()), frame.following()
-        for part in map(frame.node, self._brokers):
-            broker = self._brokers[part.node]
-            broker.is_new &= part.node not in following and not frame.faults
-            if broker.is_new and part.process.state is ProcessState.RUNNING:
-                heard.add(part.node)
+        """Return the brokers whose heartbeats would reach a controller, and those that start for the first time."""
+        heard = set(frame.in_service())
+        following = frame.following()
+        for node, broker in self._brokers.items():
+            if node in following or frame.faults:
+                broker.is_new = False
+            if broker.is_new and frame.node(node).process.state is ProcessState.RUNNING:
+                heard.add(node)
         return heard
 
     def _fence(self, node: int) -> None:
-        absence, earlier = Absence(node, self._changes), self._brokers[node].absences
-        self._brokers[node] = _Broker(is_new=False, absence=absence, earlier=earlier)
+        """End a broker's session, and begin an absence."""
+        self._brokers[node] = _Broker(
+            is_new=False,
+            absence=Absence(node, self._logical_time),
+            earlier=self._brokers[node].absences,
+        )
 
     def _register(self, heard: set[int], now: float) -> None:
-        brokers = self._brokers.values()
-        self._changes += 1
-        for broker in brokers:
-            if broker.absence and broker.is_fenced and broker.absence.node in heard:
-                broker.absence = replace(broker.absence, ended=self._changes)
+        """End the absence of each fenced broker that is heard again."""
+        self._logical_time += 1
+        for node, broker in self._brokers.items():
+            if broker.absence and broker.is_fenced and node in heard:
+                broker.absence = replace(broker.absence, ended=self._logical_time)
                 self._rebalance_at = now + REBALANCE_S
-        if any(x.is_fenced or x.expires_at for x in brokers):
+
+    def _rebalance_if_due(self, now: float) -> None:
+        """Forget all absences, so that each broker gets its roles back. All brokers must be healthy for that."""
+        brokers = self._brokers.values()
+        if any(broker.is_fenced or broker.expires_at for broker in brokers):
             return
-        # After a restart of all brokers, the first one would otherwise have every role.
-        if now >= self._rebalance_at or all(x.absence for x in brokers):
+        # After a restart of all brokers, the first one would otherwise keep every role.
+        were_all_absent = all(broker.absence for broker in brokers)
+        if were_all_absent or now >= self._rebalance_at:
             for broker in brokers:
                 broker.absence = None

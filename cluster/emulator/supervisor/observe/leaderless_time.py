@@ -49,6 +49,19 @@ class _Lead:
     since_ns: int = 0
     """Orders the leaders of a real server that reports no term."""
 
+    @property
+    def is_termless(self) -> bool:
+        """Whether this leader is a real server that reports no term."""
+        return self.since_ns > 0 and not self.term
+
+    def continues(self, known: _Lead) -> bool:
+        """Tell whether this is the same leadership as `known`."""
+        return self.node == known.node and (self.is_termless or self.term == known.term)
+
+    def supersedes(self, known: _Lead) -> bool:
+        """Tell whether this leadership began after `known`."""
+        return self.term > known.term or (self.is_termless and self.since_ns > known.since_ns)
+
 
 class LeaderlessTime:
     """The leaders of the first `GROUPS_WATCHED` groups."""
@@ -57,6 +70,7 @@ class LeaderlessTime:
         self._names = names
         self._leads: dict[int, _Lead] = {}
         self._given_up: defaultdict[int, set[int]] = defaultdict(set)
+        """By group: the nodes that have given up their leadership."""
 
     def lost(self, node: int, at_s: float) -> int:
         """Record that a node ended or froze. Return how many groups lost their leader by that."""
@@ -66,59 +80,68 @@ class LeaderlessTime:
         return len(led)
 
     def seen(self, snapshot: NodeSnapshot, at_s: float) -> list[Takeover]:
-        """Read the status of a running node. Return the groups that have a new leader since."""
-        found = []
+        """Read the status of a running node. Return a takeover for each group that the node newly leads."""
+        takeovers = []
         for group in snapshot.groups[:GROUPS_WATCHED]:
-            given_up = self._given_up[group.group]
             if has_given_up(snapshot.node, group):
-                given_up.add(snapshot.node)
+                self._given_up[group.group].add(snapshot.node)
             else:
-                given_up.discard(snapshot.node)
+                self._given_up[group.group].discard(snapshot.node)
             if group.role != "leader":
                 continue
-            known = self._leads.get(group.group)
             since_ns = snapshot.server.leads_since_ns if snapshot.server else 0
-            is_termless = since_ns > 0 and not group.term
-            if known and known.node == snapshot.node and (is_termless or known.term == group.term):
+            claim = _Lead(group.term, snapshot.node, since_ns=since_ns)
+            known = self._leads.get(group.group)
+            if known is not None and claim.continues(known):
                 known.lost_s = None  # it was frozen, and is still the leader
-            elif (
-                known is None
-                or group.term > known.term
-                or (is_termless and since_ns > known.since_ns)
-            ):
-                self._leads[group.group] = _Lead(group.term, snapshot.node, since_ns=since_ns)
-                led_ns = snapshot.uptime_ns - group.led_at_ns if group.led_at_ns >= 0 else None
-                reason = why_elected(group, given_up=given_up)
-                effect = _effect(known, group, at_s, led_ns, self._names, reason=reason)
-                took_s = at_s - (led_ns or 0) / 1e9
-                effect = " · ".join(filter(None, (effect, who_elected(group.elected_by))))
-                found.append(Takeover(group.group, group.term, snapshot.node, effect, took_s))
-        return found
+            elif known is None or claim.supersedes(known):
+                self._leads[group.group] = claim
+                takeovers.append(self._takeover(snapshot, group, known, at_s))
+        return takeovers
+
+    def _takeover(
+        self, snapshot: NodeSnapshot, group: GroupSnapshot, before: _Lead | None, at_s: float
+    ) -> Takeover:
+        """Describe how the node of this status has taken over a group from the leader `before`."""
+        led_ns = snapshot.uptime_ns - group.led_at_ns if group.led_at_ns >= 0 else None
+        reason = why_elected(group, given_up=self._given_up[group.group])
+        gap = _describe_gap(before, group, at_s, led_ns, self._names, reason=reason)
+        effect = " · ".join(text for text in (gap, who_elected(group.elected_by)) if text)
+        elected_s = at_s - (led_ns or 0) / 1e9
+        return Takeover(group.group, group.term, snapshot.node, effect, elected_s)
 
 
 class PartLeaderlessTime:
-    """`LeaderlessTime` for each part of a system. In a sharded part, nobody tells whom a new leader replaces."""
+    """One `LeaderlessTime` for each part of a system.
+
+    In a sharded part, nobody tells whom a new leader replaces. So each of its nodes has a tracker of its own.
+    """
 
     def __init__(self, names: NodeNames, parts: Sequence[Part]) -> None:
         self._sharded = {node for part in parts if part.is_sharded for node in part.nodes}
-        self._first = {x: part.nodes[0] for part in parts for x in part.nodes}
-        self._first |= {node: node for node in self._sharded}
-        self._by_first: defaultdict[int, LeaderlessTime] = defaultdict(
+        self._tracker_keys = {node: part.nodes[0] for part in parts for node in part.nodes}
+        """By node: the key of its tracker. In a system without parts, all nodes share the key 0."""
+        self._tracker_keys |= {node: node for node in self._sharded}
+        self._trackers: defaultdict[int, LeaderlessTime] = defaultdict(
             lambda: LeaderlessTime(names)
         )
 
     def lost(self, node: int, at_s: float) -> int:
-        """See `LeaderlessTime`."""
-        return self._by_first[self._first.get(node, 0)].lost(node, at_s)
+        """Record that a node ended or froze. Return how many groups lost their leader by that."""
+        return self._tracker_of(node).lost(node, at_s)
 
     def seen(self, snapshot: NodeSnapshot, at_s: float) -> list[Takeover]:
-        """See `LeaderlessTime`."""
-        if snapshot.node in self._sharded and any(x.role != "leader" for x in snapshot.groups):
-            self._by_first.pop(snapshot.node, None)
-        return self._by_first[self._first.get(snapshot.node, 0)].seen(snapshot, at_s)
+        """Read the status of a running node. Return a takeover for each group that the node newly leads."""
+        is_follower = any(group.role != "leader" for group in snapshot.groups)
+        if is_follower and snapshot.node in self._sharded:
+            self._trackers.pop(snapshot.node, None)  # its next leadership counts as new
+        return self._tracker_of(snapshot.node).seen(snapshot, at_s)
+
+    def _tracker_of(self, node: int) -> LeaderlessTime:
+        return self._trackers[self._tracker_keys.get(node, 0)]
 
 
-def _effect(
+def _describe_gap(
     before: _Lead | None,
     group: GroupSnapshot,
     at_s: float,
@@ -136,22 +159,30 @@ def _effect(
     if group.lost_reason in TRANSFERS and group.led_at_ns >= 0:
         # The old process may end long before or after this moment.
         return f"{reason}, in {(group.led_at_ns - group.lost_at_ns) / 1e6:.0f} ms"
-    took_s = at_s - (led_ns or 0) / 1e9
-    noticed_s = [] if before.lost_s is None else [before.lost_s]
-    if (group.lost_reason, group.lost_leader) == ("connection", before.node) and led_ns is not None:
-        noticed_s.append(took_s - (group.led_at_ns - group.lost_at_ns) / 1e9)
+    elected_s = at_s - (led_ns or 0) / 1e9
+    # The supervisor and the new leader may both have noticed the loss. The earlier time counts.
+    noticed_s = []
+    if before.lost_s is not None:
+        noticed_s.append(before.lost_s)
+    saw_disconnect = group.lost_reason == "connection" and group.lost_leader == before.node
+    if saw_disconnect and led_ns is not None:
+        noticed_s.append(elected_s - (group.led_at_ns - group.lost_at_ns) / 1e9)
     if not noticed_s:
         return reason or f"after {names(before.node)}{in_term(before.term)}"
     lost_s = min(noticed_s)
-    gap_ms = max(0.0, took_s - lost_s) * 1000
-    words = f"{'at most ' if led_ns is None else ''}{gap_ms:.0f} ms leaderless"
+    text = f"{max(0.0, elected_s - lost_s) * 1000:.0f} ms leaderless"
+    if led_ns is None:
+        text = f"at most {text}"
     if reason:
-        words += f" · {reason}"
+        text += f" · {reason}"
     if _commits(group):
-        words += f" · commits again within {max(0.0, at_s - lost_s) * 1000:.0f} ms"
-    return words
+        text += f" · commits again within {max(0.0, at_s - lost_s) * 1000:.0f} ms"
+    return text
 
 
 def _commits(group: GroupSnapshot) -> bool:
     """Tell whether a leader has committed an entry of its own term."""
-    return len(group.log) >= 2 and group.log[-1] == group.term and group.commit >= group.log[-2]
+    if len(group.log) < 2:
+        return False
+    first_index, last_term = group.log[-2:]  # the log is listed as pairs of first index and term
+    return last_term == group.term and group.commit >= first_index

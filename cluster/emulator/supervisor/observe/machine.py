@@ -9,7 +9,7 @@ import psutil
 from cluster.emulator.status.significance import MachineLoad
 from node.system.machine import usable_cpu_numbers
 
-LOOK_S: Final = 1.0
+READ_INTERVAL_S: Final = 1.0
 STALE_S: Final = 5.0
 """An older reading is from before a pause of the writes, and is not compared."""
 NEARLY_SATURATED: Final = 0.75
@@ -33,21 +33,25 @@ class MachineMeter:
 
     def load(self) -> MachineLoad | None:
         """Return the load of the last second; None if it is not known yet."""
-        now, last = time.monotonic(), self._last
-        if last is not None and now < last.at_s + LOOK_S:
+        now = time.monotonic()
+        last = self._last
+        if last is not None and now < last.at_s + READ_INTERVAL_S:
             return self._load
         idle_s, total_s = _core_times()
         if last is None or now > last.at_s + STALE_S or total_s <= last.total_s:
-            self._last, self._load = _Reading(now, idle_s, total_s, _own_times()), None
+            self._last = _Reading(now, idle_s, total_s, _own_times())
+            self._load = None
             return None
         passed_s = total_s - last.total_s
-        busy = min(1, max(0, 1 - (idle_s - last.idle_s) / passed_s))
-        own_s, others = _own_times() if busy >= NEARLY_SATURATED else None, 0.0
+        idle_share = (idle_s - last.idle_s) / passed_s
+        busy_share = min(1, max(0, 1 - idle_share))
+        own_s = _own_times() if busy_share >= NEARLY_SATURATED else None
+        others_share = 0.0
         if own_s is not None and last.own_s is not None:
-            used_s = sum(max(0, x - last.own_s.get(pid, 0)) for pid, x in own_s.items())
-            others = max(0, busy - used_s / passed_s)
+            used_s = sum(max(0, cpu_s - last.own_s.get(pid, 0)) for pid, cpu_s in own_s.items())
+            others_share = max(0, busy_share - used_s / passed_s)
         self._last = _Reading(now, idle_s, total_s, own_s)
-        self._load = MachineLoad(round(busy, 2), round(others, 2))
+        self._load = MachineLoad(round(busy_share, 2), round(others_share, 2))
         return self._load
 
 
@@ -58,13 +62,18 @@ def _core_times() -> tuple[float, float]:
     cores = [core for number, core in enumerate(cores) if number in allowed] or cores
     idle_s = sum(core["idle"] + core.get("iowait", 0) for core in cores)
     # The time of guests is also a part of `user` and `nice`.
-    return idle_s, sum(x for core in cores for name, x in core.items() if "guest" not in name)
+    total_s = sum(
+        seconds for core in cores for name, seconds in core.items() if "guest" not in name
+    )
+    return idle_s, total_s
 
 
 def _own_times() -> dict[int, float]:
-    supervisor, found = psutil.Process(), {}
+    """Return the CPU seconds of the supervisor and of each of its descendants, by pid."""
+    supervisor = psutil.Process()
+    cpu_seconds = {}
     for process in (supervisor, *supervisor.children(recursive=True)):
         with contextlib.suppress(psutil.Error):  # it has just ended
             times = process.cpu_times()
-            found[process.pid] = times.user + times.system
-    return found
+            cpu_seconds[process.pid] = times.user + times.system
+    return cpu_seconds

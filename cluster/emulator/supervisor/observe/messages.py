@@ -12,7 +12,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Generator, Mapping
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -20,6 +20,7 @@ from cluster.common.exits import UsageError
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
+from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.raft_messages import describe as describe_raft
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.processes import NodeProcess
@@ -46,8 +47,25 @@ BACKLOG_NOTES_MIN: Final = 1_024
 """A shorter queue is never thinned, so a slow or held cluster loses no note."""
 
 
+class _QueuedReport(NamedTuple):
+    """A node's report that waits to enter the log."""
+
+    arrived_ns: int
+    node: int
+    offset_ns: int
+    """Unix time minus the node's monotonic clock."""
+    report: Report
+
+
+class _Renewal(NamedTuple):
+    """The last renewal of the lease that a node was sent."""
+
+    pid: int | None
+    sent_ns: int
+
+
 class MessageCollector:
-    """The record of a supervisor's cluster."""
+    """Builds the log of the messages between the nodes from the nodes' reports."""
 
     def __init__(
         self,
@@ -55,22 +73,31 @@ class MessageCollector:
         tell: Callable[[int, str, Mapping[str, Any]], bool],
         faults: Callable[[int], list[FaultTruth]],
         describe: Describe = describe_raft,
+        *,
+        on_rare: Callable[[MessageRecord], None] = lambda _: None,
     ) -> None:
-        """`tell` sends a request to a node, if it can. `faults` returns those since a time."""
-        self.log = MessageLog(self._fault_text, describe)
+        """`tell` sends a request to a node, if it can. `faults` returns the faults since a time.
+
+        `on_rare` gets the record of each rare message, such as a vote.
+        """
+        self.log = MessageLog(self._fault_text, describe, on_rare)
+        self.backlog = 0
+        """The number of notes that wait for `step`."""
         self._processes = processes
         self._tell = tell
         self._faults = faults
         self._fault_texts: dict[int, str] = {}
+        self._reports: deque[_QueuedReport] = deque()
         self._lease_ns = 0
-        self._told: dict[int, tuple[int | None, int]] = {}
-        """For each node: the process that was last told of the lease, and when."""
+        """When the readers' lease ends."""
+        self._told: dict[int, _Renewal] = {}
         self._offset_ns = cluster_time.unix_ns() - time.monotonic_ns()
-        self._step_ns = self._expire_ns = self._rested_ns = self._paused_until_ns = 0
-        self._reports: deque[tuple[int, int, int, Report]] = deque()
-        """When each arrived, its node, and the offset of that node's clock."""
-        self.backlog = 0
-        """The notes that wait for `step`."""
+        """Unix time minus our monotonic clock."""
+        self._step_ns = 0
+        """When `step` next renews leases and matches notes."""
+        self._next_expiry_ns = 0
+        self._resting_until_ns = 0
+        self._paused_until_ns = 0
 
     @property
     def is_watched(self) -> bool:
@@ -80,7 +107,7 @@ class MessageCollector:
     @property
     def has_work(self) -> bool:
         """Whether the next `step` should come at once."""
-        return bool(self._reports) and time.monotonic_ns() >= self._rested_ns
+        return bool(self._reports) and time.monotonic_ns() >= self._resting_until_ns
 
     def take(self, node: int, payload: object) -> None:
         """Queue a node's report."""
@@ -90,71 +117,92 @@ class MessageCollector:
             self.log.gap(node, self._now_us(), f"sent notes that cannot be read: {error}")
             return
         offset_ns = self._offset_ns - self._processes[node].home.clock_ahead_ns
-        self._reports.append((time.monotonic_ns(), node, offset_ns, report))
+        self._reports.append(_QueuedReport(time.monotonic_ns(), node, offset_ns, report))
         self.backlog += len(report.notes)
 
-    def _join(self, until_ns: float) -> None:
-        """Pass reports to the log until a time. Those that have waited too long are thinned, and pass in any case."""
+    def _log_reports(self, until_ns: float) -> None:
+        """Move queued reports to the log until the time `until_ns`.
+
+        A report that has waited too long moves even after that time, but only with its rare notes.
+        """
         while self._reports:
-            now, (arrived_ns, node, offset_ns, report) = time.monotonic_ns(), self._reports[0]
-            is_late = now - arrived_ns > WAIT_NS_MAX and self.backlog > BACKLOG_NOTES_MIN
+            now = time.monotonic_ns()
+            queued = self._reports[0]
+            is_late = now - queued.arrived_ns > WAIT_NS_MAX and self.backlog > BACKLOG_NOTES_MIN
             if now > until_ns and not is_late:
                 return
             self._reports.popleft()
+            self.backlog -= len(queued.report.notes)
+            report = queued.report
             if is_late:
-                self._pause(now)
-            self.backlog -= len(report.notes)
-            self.log.take(node, thinned(report) if is_late else report, offset_ns)
+                self._pause_frequent_notes(now)
+                report = thinned(report)
+            self.log.take(queued.node, report, queued.offset_ns)
 
-    def _pause(self, now: int) -> None:
+    def _pause_frequent_notes(self, now: int) -> None:
+        """Make the nodes note only rare messages for `PAUSE_NS`, and mark that gap in the log."""
         if now < self._paused_until_ns:
             return
         self._paused_until_ns = now + PAUSE_NS
-        self._told.clear()
+        self._told.clear()  # the next renewal, which is now due, announces the pause
         for process in filter(_runs, self._processes.values()):
             words = f"notes only rare messages for {PAUSE_NS // SECOND} s: the supervisor is busy"
             self.log.gap(process.node, self._now_us(), words)
 
     def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
         """Note that a process has ended. Only a clean stop reports the last notes."""
-        self._join(inf)
-        node, state = process.node, process.state
+        self._log_reports(inf)
+        node = process.node
+        state = process.state
         how = "crashed" if state is ProcessState.CRASHED else f"was {state.value}"
         self.log.ended(node, self._now_us(), f"{names(node)} {how}")
         if state is not ProcessState.STOPPED:
             self.log.gap(node, self._now_us(), f"{how}; its last notes may be missing")
 
     def step(self) -> None:
-        """Renew the nodes' leases, and settle the fates that are known by now."""
+        """Log queued reports, renew the nodes' leases, and decide which messages were delivered or lost."""
         now = time.monotonic_ns()
-        is_rested = now >= self._rested_ns
-        self._join(now + SLICE_NS if is_rested else -inf)
-        has_paused_lately = self._paused_until_ns > max(0, now - PAUSE_NS)
-        if is_rested and has_paused_lately:
-            self._rested_ns = now + min(
-                WAIT_NS_MAX, (1 + REST_FACTOR) * (time.monotonic_ns() - now)
-            )
+        self._work_off_backlog(now)
         if now < self._step_ns:
             return
         self._step_ns = now + STEP_NS
-        if abs((offset_ns := cluster_time.unix_ns() - now) - self._offset_ns) > SECOND:
-            self._offset_ns = offset_ns  # the machine has slept
-        for node, process in self._processes.items():
+        offset_ns = cluster_time.unix_ns() - now
+        if abs(offset_ns - self._offset_ns) > SECOND:
+            self._offset_ns = offset_ns  # the machine was suspended
+        for process in self._processes.values():
             if process.alive:
-                self.log.started(node, self._now_us())
-            pid, told_ns = self._told.get(node, (None, 0))
-            is_due = pid != process.pid or now >= told_ns + RENEW_NS
-            args = {"watch_ns": 0 if now < self._paused_until_ns else max(0, self._lease_ns - now)}
-            if is_due and _runs(process) and self._tell(node, "messages", args):
-                self._told[node] = process.pid, now
+                self.log.started(process.node, self._now_us())
+            if _runs(process):
+                self._renew_lease(process, now)
         self.log.match(self._now_us())
-        if now >= self._expire_ns:
-            self._expire_ns = now + EXPIRE_NS
+        if now >= self._next_expiry_ns:
+            self._next_expiry_ns = now + EXPIRE_NS
             self.log.expire(self._now_us())
 
+    def _work_off_backlog(self, now: int) -> None:
+        """Log queued reports for one slice of time. An overloaded supervisor rests after each slice."""
+        if now < self._resting_until_ns:
+            self._log_reports(until_ns=-inf)  # only the late ones
+            return
+        self._log_reports(until_ns=now + SLICE_NS)
+        has_paused_lately = self._paused_until_ns > max(0, now - PAUSE_NS)
+        if has_paused_lately:
+            spent_ns = time.monotonic_ns() - now
+            self._resting_until_ns = now + min(WAIT_NS_MAX, (1 + REST_FACTOR) * spent_ns)
+
+    def _renew_lease(self, process: NodeProcess, now: int) -> None:
+        """Tell a node how long to note its frequent messages, unless its process was told recently."""
+        last = self._told.get(process.node, _Renewal(None, 0))
+        if last.pid == process.pid and now < last.sent_ns + RENEW_NS:
+            return
+        is_paused = now < self._paused_until_ns
+        watch_ns = 0 if is_paused else max(0, self._lease_ns - now)
+        if self._tell(process.node, "messages", {"watch_ns": watch_ns}):
+            self._told[process.node] = _Renewal(process.pid, now)
+
     def close(self) -> None:
-        """Settle the last fates for the recording. No further report will come."""
-        self._join(inf)
+        """Decide for the recording whether the last messages were delivered. No further report will come."""
+        self._log_reports(inf)
         later_us = self._now_us() + REPORT_TIMEOUT_US
         self.log.match(later_us + 1)
         self.log.expire(later_us)
@@ -181,13 +229,18 @@ class MessageCollector:
         return MessagePage(records, version, more)
 
     def _awaits(self, since_us: int) -> bool:
-        reported = self.log.reported_us
-        return any(_runs(p) and reported.get(n, 0) < since_us for n, p in self._processes.items())
+        """Tell whether a running node has not yet reported its messages up to `since_us`."""
+        return any(
+            _runs(process) and self.log.reported_us.get(node, 0) < since_us
+            for node, process in self._processes.items()
+        )
 
     def _now_us(self) -> int:
+        """Return the Unix time in microseconds."""
         return (time.monotonic_ns() + self._offset_ns) // 1000
 
     def _fault_text(self, number: int) -> str:
+        """Return the description of the fault with this number, from a bounded cache. The number 0 means no fault."""
         if number not in self._fault_texts:
             if len(self._fault_texts) > FAULTS_NAMED_MAX:
                 self._fault_texts.clear()

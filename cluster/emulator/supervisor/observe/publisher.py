@@ -12,7 +12,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 import msgpack
 import zmq
@@ -30,6 +30,8 @@ from node.system import cluster_time
 STREAM_GROUPS_MAX: Final = 64
 """15 nodes × 64 groups × about 250 bytes are 240 KB a frame."""
 TOPIC: Final = b"frame"
+_SUBSCRIBE: Final = b"\x01"
+_UNSUBSCRIBE: Final = b"\x00"
 EVENT_FRAME_S: Final = 0.05
 """Shortest time between two extra frames that events cause."""
 
@@ -43,21 +45,30 @@ class Publisher:
         observer: Observer,
         events: EventLog,
         recorder: Recorder | None,
+        *,
+        messages: MessageLog,
+        on_frame: Callable[[ClusterFrame], None],
     ) -> None:
-        """Publish on an XPUB socket, and record if there is a recorder."""
-        self.on_frame: Callable[[ClusterFrame], None] = lambda _: None
-        """Gets every frame, also without a subscriber."""
-        self.messages = MessageLog()
-        """Its changes are recorded with each frame."""
-        self._messages_to = 0
-        self._topics: set[bytes] = set()
+        """Publish on an XPUB socket, and record if there is a recorder.
+
+        The changes of `messages` are recorded with each frame. `on_frame` gets every frame, also without a subscriber.
+        """
         self._socket = socket
         self._observer = observer
         self._events = events
         self._recorder = recorder
-        self._recorded_to = 0
-        self._has_command = False
-        self._event_frames_from = 0.0
+        self._messages = messages
+        self._on_frame = on_frame
+        self._topics: set[bytes] = set()
+        self._recorded_event_sequence = 0
+        self._recorded_messages_version = 0
+        self._has_unrecorded_command = False
+        self._next_extra_frame_s = 0.0
+
+    @property
+    def is_recording(self) -> bool:
+        """Whether there is a recorder, and it can write."""
+        return self._recorder is not None and self._recorder.works
 
     @property
     def watched(self) -> bool:
@@ -70,58 +81,66 @@ class Publisher:
         XPUB reports the first and the last subscriber of each topic. A topic matches messages that begin
         with it. So only the six prefixes of `frame` matter here, and others are ignored.
         """
-        came = False
+        has_new_subscriber = False
         while True:
             try:
                 message = self._socket.recv(zmq.NOBLOCK)
             except zmq.Again:
-                return came
+                return has_new_subscriber
             verb, topic = message[:1], message[1:]
             if not TOPIC.startswith(topic):
                 continue
-            if verb == b"\x01" and topic not in self._topics:
+            if verb == _SUBSCRIBE and topic not in self._topics:
                 self._topics.add(topic)
-                came = True
-            elif verb == b"\x00":
+                has_new_subscriber = True
+            elif verb == _UNSUBSCRIBE:
                 self._topics.discard(topic)
 
     def publish(self) -> None:
         """Make a frame, and send it to the subscribers and the recorder.
 
-        It is made without them too, because the observer finds stuck followers by comparing frames.
+        The frame is made even without a receiver, because the observer finds stuck followers by comparing frames.
         """
-        self._observer.recording = self._recorder is not None and self._recorder.works
         frame = self._observer.frame(os.getpid())
-        self.on_frame(frame)
+        self._on_frame(frame)
         if not self.watched and self._recorder is None:
             return
-        frame = frame.slimmed(STREAM_GROUPS_MAX)
-        document = frame.encode()
+        document = frame.slimmed(STREAM_GROUPS_MAX).encode()
         if self.watched:
             stamp = FRAME_STAMP.pack(frame.sequence, time.monotonic_ns() // 1_000_000)
             with contextlib.suppress(zmq.Again):  # a slow subscriber misses frames
                 self._socket.send_multipart([TOPIC, stamp, msgpack.packb(document)], zmq.NOBLOCK)
         if self._recorder is not None:
-            self._has_command = False
-            events = self._events.since(self._recorded_to)
-            messages, version = self.messages.since(self._messages_to, None)
-            if self._recorder.record(document, events, messages=messages):
-                self._recorded_to = events[-1].sequence if events else self._recorded_to
-                self._messages_to = version
-            if (news := self._recorder.news()) is not None:
-                self._events.add("recorder", news, cause="system")
+            self._record(self._recorder, document)
+
+    def _record(self, recorder: Recorder, document: dict[str, Any]) -> None:
+        """Record an encoded frame with the new events and messages. If the recorder refuses, the next frame has them."""
+        self._has_unrecorded_command = False
+        events = self._events.since(self._recorded_event_sequence)
+        messages, version = self._messages.since(self._recorded_messages_version, None)
+        if recorder.record(document, events, messages=messages):
+            self._recorded_messages_version = version
+            if events:
+                self._recorded_event_sequence = events[-1].sequence
+        if (news := recorder.news()) is not None:
+            self._events.add("recorder", news, cause="system")
 
     def note(self, command: RecordedCommand) -> None:
         """Record a command that has taken effect."""
         if self._recorder is not None:
             self._recorder.note(command)
-            self._has_command = True
+            self._has_unrecorded_command = True
 
     def publish_events(self) -> None:
-        """Make and send a frame if there are new events or commands since the last one."""
-        happened = self._recorder is not None and self._events.sequence > self._recorded_to
-        if (happened or self._has_command) and time.monotonic() >= self._event_frames_from:
-            self._event_frames_from = time.monotonic() + EVENT_FRAME_S
+        """Publish an extra frame if the recording lacks an event or a command."""
+        if self._recorder is None:
+            return
+        has_unrecorded_event = self._events.sequence > self._recorded_event_sequence
+        now = time.monotonic()
+        if (
+            has_unrecorded_event or self._has_unrecorded_command
+        ) and now >= self._next_extra_frame_s:
+            self._next_extra_frame_s = now + EVENT_FRAME_S
             self.publish()
 
     def close(self) -> None:

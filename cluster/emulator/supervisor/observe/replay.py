@@ -10,9 +10,9 @@ from cluster.emulator.status.frames import ClusterFrame
 from node.status.metrics import GroupSnapshot
 
 _ELECTION_S: Final = 3.0
-"""Only so long, because a change of the members may be what a stuck group needs."""
+"""The wait for a leader is short, because a membership change may be what a stuck group needs."""
 _REPLAY_S: Final = 100.0
-"""As long as the change itself may take. `cluster.emulator.local.ACT_TIMEOUT_S` covers both."""
+"""The wait for the replay is as long as a membership change may take. `cluster.emulator.local.ACT_TIMEOUT_S` covers both."""
 
 
 def until_replayed(
@@ -20,27 +20,36 @@ def until_replayed(
     groups_of: Callable[[int], Sequence[GroupSnapshot]],
 ) -> Generator[None]:
     """Wait until the leaders have applied what they had committed. Raises `UnavailableError`."""
-    began = replaying_at = time.monotonic()
-    commits: dict[tuple[int, int], int] = {}
-    """By group and term: the first commit index of that term. Under load, no node reaches the newest one."""
+    began_s = time.monotonic()
+    last_replaying_s = began_s
+    # The target is the first commit index that we see in each term. Under load, no node reaches the newest one.
+    targets: dict[tuple[int, int], int] = {}
     while True:
-        frame, now = (yield from fresh_frame()), time.monotonic()
-        rows = [own for each in frame.nodes if (own := groups_of(each.node))]
-        settled = [row for own in rows for row in own if row.settled]
-        for row in settled:
-            commits.setdefault((row.group, row.term), row.commit)
-        if any(row.applied < commits[row.group, row.term] for row in settled):
-            replaying_at = now
-            if now > began + _REPLAY_S:
+        frame = yield from fresh_frame()
+        now = time.monotonic()
+        settled = [
+            group
+            for node_frame in frame.nodes
+            for group in groups_of(node_frame.node)
+            if group.settled
+        ]
+        for group in settled:
+            targets.setdefault((group.group, group.term), group.commit)
+        if any(group.applied < targets[group.group, group.term] for group in settled):
+            last_replaying_s = now
+            if now > began_s + _REPLAY_S:
                 raise UnavailableError(
                     "the nodes are still applying their logs, and nothing was changed;"
                     " first run: raftdeck status --wait 'caughtup>=1'"
                 )
-        else:
-            found = reports(frame).values()
-            is_known = not found or any(report.members for report in found)
-            if (
-                is_known and any(x.group == 0 for x in settled)
-            ) or now > replaying_at + _ELECTION_S:
-                return
+        elif _knows_members(frame, settled) or now > last_replaying_s + _ELECTION_S:
+            return
         yield
+
+
+def _knows_members(frame: ClusterFrame, settled: Sequence[GroupSnapshot]) -> bool:
+    """Tell whether group 0 is settled, and the service for logs, if there is one, knows the cluster's members."""
+    log_reports = reports(frame).values()
+    if log_reports and not any(report.members for report in log_reports):
+        return False
+    return any(group.group == 0 for group in settled)

@@ -34,7 +34,8 @@ class StatusView:
         self.at_ns = 0
         """The time of the newest answer (the machine's monotonic clock); 0 before the first."""
         self._groups: dict[int, GroupSnapshot] = {}
-        self._life = (0, 0)
+        self._incarnation = (0, 0)
+        """The pid and the incarnation of the node that sent the newest answer."""
 
     def forget(self) -> None:
         """Start again, because the node has restarted."""
@@ -46,17 +47,23 @@ class StatusView:
 
         Raises `msgspec.ValidationError` if it is malformed. Then the view does not change.
         """
-        own = msgspec.convert(document, NodeSnapshot)
+        snapshot = msgspec.convert(document, NodeSnapshot)
         answer = msgspec.convert(document, _Answer)
-        changed = {row.group: row for row in (_group(answer.names, row) for row in answer.rows)}
-        life = (own.pid, own.incarnation)
-        if answer.since and (answer.since > self.token or life != self._life):
-            return None
-        if answer.token <= self.token and life == self._life:
+        groups = [_group(answer.names, row) for row in answer.rows]
+        changed = {group.group: group for group in groups}
+        incarnation = (snapshot.pid, snapshot.incarnation)
+        is_same_incarnation = incarnation == self._incarnation
+        is_delta = answer.since > 0
+        if is_delta and (answer.since > self.token or not is_same_incarnation):
+            return None  # we lack its base, so the next request asks for more rows
+        if is_same_incarnation and answer.token <= self.token:
             return None  # a late answer: a newer one has arrived
-        self._groups = self._groups | changed if answer.since else changed
-        self.token, self.at_ns, self._life = answer.token, answer.at_ns, life
-        return replace(own, groups=tuple(row for row in self.groups if row.group < self._shown))
+        self._groups = self._groups | changed if is_delta else changed
+        self.token = answer.token
+        self.at_ns = answer.at_ns
+        self._incarnation = incarnation
+        shown = tuple(group for group in self.groups if group.group < self._shown)
+        return replace(snapshot, groups=shown)
 
     @property
     def groups(self) -> tuple[GroupSnapshot, ...]:

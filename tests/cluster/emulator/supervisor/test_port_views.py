@@ -23,7 +23,7 @@ def follower_at(uptime_ms, leader, pid=102):
 def test_a_port_never_goes_back_to_an_older_status(tmp_path, monkeypatch, later, leader):
     passed_on = []
     monkeypatch.setattr(
-        gateways._Gateway, "step", lambda _, __, frame, ___: passed_on.append(frame)
+        gateways._ApiGateways, "step", lambda _, __, frame, ___: passed_on.append(frame)
     )
     all_ports = gateways.Gateways(
         ClusterSpec("deck", tmp_path, etcd=True), tmp_path, {}, None, None

@@ -9,6 +9,7 @@ import zmq
 
 import cluster.emulator.supervisor.observe.publisher
 from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.message_log import MessageLog
 from cluster.emulator.supervisor.control import FRAME_STAMP
 from cluster.emulator.supervisor.events import EventLog
 from cluster.emulator.supervisor.observe.publisher import Publisher
@@ -74,7 +75,10 @@ def desk_of(healthy_frame):
         socket: Any = Socket()
         watcher: Any = Watcher(healthy_frame)
         events = EventLog()
-        return Publisher(socket, watcher, events, tape), socket, watcher, events
+        publisher = Publisher(
+            socket, watcher, events, tape, messages=MessageLog(), on_frame=lambda _: None
+        )
+        return publisher, socket, watcher, events
 
     return make
 
