@@ -53,20 +53,27 @@ def connect(on: str) -> Any:
             # In another thread, Ray also leaves our signal handlers alone.
             within(CONNECT_S, lambda: ray.init(address, runtime_env=code, **quiet))
     except Exception as error:  # Ray raises many kinds
-        why = last_line(error)
-        if "token" in str(error).lower():
-            why = "it is not running, or its token is not in ~/.ray/auth_token or RAY_AUTH_TOKEN"
-        advice = (
-            "start it: ray get-auth-token --generate && ray start --head; see docs/how-to/hosts.md"
-            if on == "ray"
-            else "on that host, run: ray start --head --ray-client-server-port 10001"
-        )
-        raise UnfitEnvironmentError(f"cannot reach Ray (--on {on}): {why}; {advice}") from None
+        raise _unreachable(on, error) from None
     return ray
 
 
+def _unreachable(on: str, error: Exception) -> UnfitEnvironmentError:
+    """Return the error for a failed connection to Ray, with advice."""
+    if "token" in str(error).lower():
+        why = "it is not running, or its token is not in ~/.ray/auth_token or RAY_AUTH_TOKEN"
+    else:
+        why = last_line(error)
+    if on == "ray":
+        advice = (
+            "start it: ray get-auth-token --generate && ray start --head; see docs/how-to/hosts.md"
+        )
+    else:
+        advice = "on that host, run: ray start --head --ray-client-server-port 10001"
+    return UnfitEnvironmentError(f"cannot reach Ray (--on {on}): {why}; {advice}")
+
+
 def in_thread[T](function: Callable[[], T]) -> Future[T]:
-    """Call Ray in another thread, because without its head Ray ignores timeouts."""
+    """Run a function in a new thread, so that the caller can stop waiting: without its head, Ray ignores timeouts."""
     done = Future[T]()
 
     def call() -> None:
@@ -80,7 +87,7 @@ def in_thread[T](function: Callable[[], T]) -> Future[T]:
 
 
 def within[T](seconds: float, function: Callable[[], T]) -> T:
-    """Wait for the result of `in_thread`. Raises TimeoutError."""
+    """Run a function in a new thread, and return its result. Raises TimeoutError after `seconds`."""
     done = in_thread(function)
     if not wait([done], seconds).done:
         raise TimeoutError(f"no answer in {seconds:.0f} s")
@@ -89,7 +96,10 @@ def within[T](seconds: float, function: Callable[[], T]) -> T:
 
 @contextlib.contextmanager
 def connected(on: str) -> Iterator[Any]:
-    """Give `connect(on)` for a while. Ray prints its warnings on stdout; meanwhile they go to stderr."""
+    """Connect to Ray for the block, unless this process is connected already.
+
+    Ray prints its warnings on stdout, so stdout goes to stderr meanwhile.
+    """
     if "ray" in sys.modules and sys.modules["ray"].is_initialized():
         yield sys.modules["ray"]
         return
@@ -115,7 +125,8 @@ def on_host(address: str) -> dict[str, Any]:
 def last_line(error: BaseException) -> str:
     """Return the gist of one of Ray's errors, which can have whole tracebacks."""
     lines = [line.strip() for line in str(error).splitlines() if any(map(str.isalpha, line))]
-    return (lines[-1] if lines else type(error).__name__)[:300].rstrip(".")
+    line = lines[-1] if lines else type(error).__name__
+    return line[:300].rstrip(".")
 
 
 class RayPool:
@@ -144,7 +155,8 @@ class RayPool:
     def submit[T](self, function: Callable[..., T], /, *arguments: Any) -> Future[T]:
         """Begin a task. Its future raises `CommandError` if Ray cannot finish it."""
         result = Future[T]()
-        self._unfinished[result] = call = (function, *arguments)
+        call = (function, *arguments)
+        self._unfinished[result] = call
         try:
             self._begin(result, call)
         except Exception as error:  # Ray raises many kinds
@@ -158,30 +170,37 @@ class RayPool:
         self._watcher.join(CONNECT_S)
 
     def _begin(self, result: Future[Any], call: tuple[Any, ...]) -> None:
+        """Start a task for `call`, a function with its arguments. The task's outcome goes to `result`."""
         task = self._call.remote(code_digest(), *call).future()
         task.add_done_callback(partial(self._finish, result))
 
     def _finish[T](self, result: Future[T], task: Future[T]) -> None:
+        """Pass the outcome of a task to the caller's future, unless another task for the same call was first."""
         if self._unfinished.pop(result, None) is None:
             return
-        if (error := task.exception()) is None:
+        error = task.exception()
+        if error is None:
             result.set_result(task.result())
-        elif isinstance(cause := getattr(error, "cause", error), CommandError):
+            return
+        cause = getattr(error, "cause", error)  # Ray wraps what the function has raised
+        if isinstance(cause, CommandError):
             result.set_exception(cause)
         else:
             text = f"Ray could not run a task: {last_line(error)}; see docs/how-to/hosts.md"
             result.set_exception(UnfitEnvironmentError(text))
 
     def _watch(self) -> None:
+        """Submit all unfinished tasks again whenever Ray loses a host. Runs in its own thread."""
         known: dict[str, str] = {}
         while not self._closing.is_set():
             with contextlib.suppress(Exception):  # Ray is lost; the tasks report that
                 nodes = [node for node in self._ray.nodes() if node["Alive"]]
                 alive = {node["NodeID"]: node["NodeManagerAddress"] for node in nodes}
-                if lost := sorted(known[raylet] for raylet in known.keys() - alive.keys()):
+                lost = sorted(address for node_id, address in known.items() if node_id not in alive)
+                if lost:
                     has_cpus = any(node["Resources"].get("CPU") for node in nodes)
-                    sequel = "run on the other hosts" if has_cpus else "wait for a new host"
-                    say(f"Ray has lost {', '.join(lost)}; the unfinished seeds {sequel}")
+                    consequence = "run on the other hosts" if has_cpus else "wait for a new host"
+                    say(f"Ray has lost {', '.join(lost)}; the unfinished seeds {consequence}")
                     for result, call in self._unfinished.copy().items():
                         self._begin(result, call)
                 known = alive

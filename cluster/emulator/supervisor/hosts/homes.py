@@ -25,12 +25,12 @@ from concurrent.futures import wait
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.emulator.spec import HOSTS_FILE, KEEPERS_S, ClusterSpec
 from cluster.emulator.supervisor.children.nodelog import NodeLog
-from cluster.emulator.supervisor.children.process_backend import Usage
+from cluster.emulator.supervisor.children.process_backend import UNMEASURED, Usage
 from cluster.emulator.supervisor.hosts.code import code_digest
 from cluster.emulator.supervisor.hosts.connection import (
     WATCH_S,
@@ -41,7 +41,15 @@ from cluster.emulator.supervisor.hosts.connection import (
     on_host,
     within,
 )
-from cluster.emulator.supervisor.hosts.keeper import Keeper, Order
+from cluster.emulator.supervisor.hosts.keeper import (
+    Keeper,
+    Order,
+    Report,
+    SendSignal,
+    SetLimit,
+    Share,
+    Spawn,
+)
 from cluster.emulator.supervisor.hosts.placement import (
     TASK_S,
     Placement,
@@ -55,9 +63,9 @@ from node.faults.rules import Rule
 from node.identity import write_atomically
 from node.transport.tcp import Addresses, make_key
 
-LOOK_S: Final = 0.1
-HURRY_S: Final = 0.01
-HURRY_STEPS: Final = 5
+POLL_S: Final = 0.1
+FAST_POLL_S: Final = 0.01
+FAST_POLLS: Final = 5
 """A thread asks its keeper ten times a second, and more often just after an order."""
 ANSWER_S: Final = 8.0
 """How long a kill or a fault waits for a silent keeper. That is less than an operation waits for a kill."""
@@ -68,6 +76,20 @@ SILENT_S: Final = 50.0
 RETRY_S: Final = 3.0
 """The pause between attempts to reach a lost host."""
 CLOCK_SAMPLES: Final = 100
+
+
+class _SharedFiles(NamedTuple):
+    """What a host needs in its run directory."""
+
+    addresses: Addresses
+    rules: Sequence[Rule]
+
+
+class _ClockSample(NamedTuple):
+    """One estimate of a host's clock minus ours. The one with the shortest round trip sorts first."""
+
+    round_trip_ns: int
+    ahead_ns: int
 
 
 class Hosts:
@@ -100,34 +122,42 @@ class Hosts:
         threading.Thread(target=self._watch, name="hosts", daemon=True).start()
 
     def home(self, spec: ClusterSpec, node: int) -> RemoteHome:
-        """Return the home of a node. A new node gets a host."""
+        """Return the process backend of a node, and publish the nodes' addresses. A new node gets a host."""
         with self._lock:
-            placement = self._placement
-            if node not in placement.hosts:
-                # Ray needs up to half a minute to call a host dead. Our keepers have noticed it before.
-                homes = self._homes.values()
-                lost = {home.host for home in homes if home.is_suspect}
-                lost -= {home.host for home in homes if home.pid and not home.is_suspect}
-                hosts = [host for host in self._alive if host not in lost] or self._alive
-                staying = list(spec.wanted_voters)
-                placement.hosts[node] = placement.emptiest(hosts, staying)
+            placed = self._placement.hosts
+            if node not in placed:
+                placed[node] = self._placement.emptiest(self._healthy_hosts(), spec.wanted_voters)
                 with contextlib.suppress(OSError):  # `open_keeper` tries again, and reports it
-                    placement.write(spec.data_dir)
-            known = {
-                each: placement.hosts[each] for each in spec.node_ids if each in placement.hosts
-            }
-        self.addresses = Addresses(spec.tcp_port, self.addresses.secret, known)
+                    self._placement.write(spec.data_dir)
+            hosts = {member: placed[member] for member in spec.node_ids if member in placed}
+        self.addresses = Addresses(spec.tcp_port, self.addresses.secret, hosts)
         try:
             self.addresses.write(self.run_dir)
         except OSError as error:  # this must not end the other nodes
             say(f"nobody can reach n{node}: {error}")
-        self._homes = {each: home for each, home in self._homes.items() if each in known}
-        self._homes[node] = RemoteHome(self, spec.node_config(node, self.run_dir), known[node])
+        self._homes = {member: home for member, home in self._homes.items() if member in hosts}
+        self._homes[node] = RemoteHome(self, spec.node_config(node, self.run_dir), hosts[node])
         return self._homes[node]
+
+    def _healthy_hosts(self) -> list[str]:
+        """Return the hosts that may get a new node; all hosts if none seems healthy.
+
+        Ray needs up to half a minute to declare a host dead. So a host is also left out if a keeper there is
+        silent, unless another keeper there answers for a running node.
+        """
+        homes = self._homes.values()
+        suspect = {home.host for home in homes if home.is_suspect}
+        answering = {home.host for home in homes if home.pid and not home.is_suspect}
+        healthy = [host for host in self._alive if host in answering or host not in suspect]
+        return healthy or self._alive
 
     def returned(self) -> list[int]:
         """Return the nodes that were lost with their host, and can start again. SIGCHLD announces them."""
         return [node for node, home in self._homes.items() if home.is_back and not home.has_process]
+
+    def set_rules(self, rules: Sequence[Rule]) -> None:
+        """Replace the rules of the standing faults. The threads of the homes send them to the hosts."""
+        self.rules = rules
 
     def require(self, host: str) -> None:
         """Raise ConnectionError unless Ray has this host."""
@@ -139,22 +169,23 @@ class Hosts:
         self.require(host)
         has_run = config.node in self._placement.have_run
 
-        def opened() -> Any:
-            new = self.ray.remote(Keeper).options(max_task_retries=-1, **on_host(host)).remote()
-            self.ray.get(new.check_code.remote(code_digest()), timeout=KEEPERS_S)
-            self.ray.get(
-                new.open.remote(config, owner_of(self._spec), has_run=has_run), timeout=KEEPERS_S
-            )
-            return new
+        def create_keeper() -> Any:
+            actor_class = self.ray.remote(Keeper).options(max_task_retries=-1, **on_host(host))
+            actor = actor_class.remote()
+            self.ray.get(actor.check_code.remote(code_digest()), timeout=KEEPERS_S)
+            opening = actor.open.remote(config, owner_of(self._spec), has_run=has_run)
+            self.ray.get(opening, timeout=KEEPERS_S)
+            return actor
 
         try:
-            keeper = opened()
+            keeper = create_keeper()
         except self.ray.exceptions.RayActorError:
             # After a quick restart of a host, Ray may first try its dead raylet.
             if host not in hosts_of(self.ray):
                 raise
-            keeper = opened()
-        with self._lock:  # before the first start, so that a node never begins twice
+            keeper = create_keeper()
+        # Record this before the node's first start. If its data is lost later, it must not start as a new node.
+        with self._lock:
             if not has_run:
                 have_run = self._placement.have_run | {config.node}
                 Placement(self._placement.hosts, have_run).write(self._spec.data_dir)
@@ -162,7 +193,7 @@ class Hosts:
         return keeper
 
     def close(self) -> None:
-        """End the keepers. The nodes have ended."""
+        """End the keepers, and remove the data of a scratch cluster. The nodes must have ended."""
         self._closing.set()
         for home in self._homes.values():
             home.leave()
@@ -171,7 +202,8 @@ class Hosts:
             home.thread.join(max(0, deadline - time.monotonic()))
         if self._spec.is_scratch:
             try:
-                for host in within(TASK_S, lambda: remove_from_hosts(self._spec))[1]:
+                _, hosts_with_data = within(TASK_S, lambda: remove_from_hosts(self._spec))
+                for host in hosts_with_data:
                     say(
                         f"the data on {host} stays: Ray does not have this host now, or a node still runs there"
                     )
@@ -179,7 +211,7 @@ class Hosts:
                 say(f"the data on the hosts stays: {error}")
 
     def _watch(self) -> None:
-        """Know the hosts for new nodes, so that the main thread need not ask Ray."""
+        """Keep the list of living hosts current, so that the main thread need not ask Ray. Runs in its own thread."""
         while not self._closing.wait(WATCH_S):
             with contextlib.suppress(Exception):  # Ray is lost; the keepers' threads report that
                 alive = hosts_of(self.ray) or self._alive
@@ -187,7 +219,7 @@ class Hosts:
                 for home in list(self._homes.values()):
                     # The thread of a node that has left no longer probes its host.
                     if home.host in joined and home.has_left:
-                        home.is_lost = False
+                        home.note_host_joined()
                 self._alive = alive
 
 
@@ -201,23 +233,27 @@ class RemoteHome:
         self.has_process = False
         self.clock_ahead_ns = 0
         self.is_lost = False
+        """Whether the host cannot be reached."""
         self.is_back = False
         """Whether the node was lost, and waits for the supervisor to start it."""
         self._shall_run = False
+        """Whether the node was started, and nobody has told it to end."""
         self._silent_s = 0.0
-        self._numbers = count(1)
-        self._hosts, self._config = hosts, config
+        """How long the current call to the keeper has been waiting."""
+        self._call_numbers = count(1)
+        self._hosts = hosts
+        self._config = config
         self._settings: Mapping[str, Any] = {}
         self._config_path = config.run_dir / f"n{config.node}.json"
         self._changed = threading.Condition()
         self._orders: list[Order] = []
-        self._usage = Usage(False, None, None)
-        self._ended: int | None = None
+        self._usage = UNMEASURED
+        self._exit_code: int | None = None
         self.has_left = False
         self._keeper: Any = None
-        self._shared: object = None
+        self._shared: _SharedFiles | None = None
         """The addresses and rules that the host has."""
-        self._clocks: deque[tuple[int, int]] = deque(maxlen=CLOCK_SAMPLES)
+        self._clocks: deque[_ClockSample] = deque(maxlen=CLOCK_SAMPLES)
         self.thread = threading.Thread(target=self._work, name=f"n{config.node}", daemon=True)
         self.thread.start()
 
@@ -228,6 +264,10 @@ class RemoteHome:
         """Whether the host is lost, or slow to answer."""
         return self.is_lost or self._silent_s > SUSPECT_S
 
+    def note_host_joined(self) -> None:
+        """Stop counting the host as lost, because Ray has it again."""
+        self.is_lost = False
+
     def configure(self, settings: Mapping[str, Any]) -> None:
         """See `ProcessBackend`."""
         self._config = replace(self._config, **settings)
@@ -235,24 +275,25 @@ class RemoteHome:
 
     def spawn(self) -> None:
         """See `ProcessBackend`. If the host cannot start it, the process ends at once, with the reason."""
-        self._shall_run, self.is_back = True, False
+        self._shall_run = True
+        self.is_back = False
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         os.close(self.log.open())
         with self._changed:
-            self.has_process, self._usage = True, Usage(False, None, None)
-            self._order("configure", self._settings)
-            self._order("spawn")
+            self.has_process = True
+            self._usage = UNMEASURED
+            self._order(Spawn(self._settings))
 
     def signal(self, number: signal.Signals) -> None:
         """See `ProcessBackend`."""
         if number in (signal.SIGTERM, signal.SIGKILL):
             self._shall_run = self.is_back = False
-        self._order("signal", number)
+        self._order(SendSignal(number))
 
     def limit(self, kind: int, soft: int | None) -> None:
         """See `ProcessBackend`."""
-        self._order("limit", kind, soft)
+        self._order(SetLimit(kind, soft))
 
     def usage(self) -> Usage | None:
         """See `ProcessBackend`. None also while the host has not carried out all orders."""
@@ -262,19 +303,24 @@ class RemoteHome:
     def reap(self) -> int | None:
         """See `ProcessBackend`."""
         with self._changed:
-            code, self._ended = self._ended, None
+            code, self._exit_code = self._exit_code, None
             if code is not None:
-                self.pid, self.has_process = None, False
+                self.pid = None
+                self.has_process = False
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `ProcessBackend`. A host without a process, or whose keeper is missing or silent, gets them later."""
-        self._hosts.rules = rules
+        """Have the thread send the rules of faults to the host. Return whether the caller may stop waiting.
+
+        That is also so if the node has no process, or its keeper is missing or silent. The host gets the rules later.
+        """
+        self._hosts.set_rules(rules)
         with self._changed:
-            if self._shared != self._files():
-                self._changed.notify()
-            is_away = self._keeper is None or self._silent_s > ANSWER_S
-            return not self._is_alive or is_away or self._shared == self._files()
+            if self._shared == self._files():
+                return True
+            self._changed.notify()
+            is_keeper_away = self._keeper is None or self._silent_s > ANSWER_S
+            return is_keeper_away or not self._is_alive
 
     def leave(self) -> None:
         """See `ProcessBackend`."""
@@ -287,43 +333,51 @@ class RemoteHome:
 
     @property
     def _is_alive(self) -> bool:
-        return self.has_process and self._ended is None
+        return self.has_process and self._exit_code is None
 
-    def _order(self, *order: Any) -> None:
+    def _order(self, order: Order) -> None:
+        """Queue an order for the keeper, unless the node has ended."""
         with self._changed:
             if self._is_alive:
                 self._orders.append(order)
                 self._changed.notify()
 
-    def _files(self) -> tuple[Addresses, Sequence[Rule]]:
-        return self._hosts.addresses, self._hosts.rules
+    def _files(self) -> _SharedFiles:
+        return _SharedFiles(self._hosts.addresses, self._hosts.rules)
 
     # --- the thread ---------------------------------------------------------------------
 
     def _work(self) -> None:
-        hurry = 0
+        """Send orders to the keeper and poll it, until the node leaves the cluster. While the host is lost, probe it."""
+        fast_polls_left = 0
         while True:
             with self._changed:
                 if not self._orders and not self.has_left:
-                    idle_s, busy_s = RETRY_S if self.is_lost else None, HURRY_S if hurry else LOOK_S
-                    self._changed.wait(busy_s if self._is_alive else idle_s)
+                    self._changed.wait(self._pause_s(fast_polls_left))
                 if self.has_left:
                     break
-                is_alive, orders = self._is_alive, list(self._orders)
-            if not is_alive:
-                if self.is_lost:
-                    self._try_to_return()
-                continue
-            hurry = HURRY_STEPS if orders else max(0, hurry - 1)
-            try:
-                self._step(orders)
-            except Exception as error:  # Ray raises many kinds
-                self._lose(error)
-        with contextlib.suppress(Exception):  # it is lost
+                is_alive = self._is_alive
+                orders = list(self._orders)
+            if is_alive:
+                fast_polls_left = FAST_POLLS if orders else max(0, fast_polls_left - 1)
+                try:
+                    self._step(orders)
+                except Exception as error:  # Ray raises many kinds
+                    self._lose(error)
+            elif self.is_lost:
+                self._try_to_return()
+        with contextlib.suppress(Exception):  # the keeper is lost
             self._hosts.ray.get(self._keeper.close.remote(), timeout=ANSWER_S)
-        self._keeper = None  # without a handle, Ray ends it
+        self._keeper = None  # without a handle, Ray ends the actor
+
+    def _pause_s(self, fast_polls_left: int) -> float | None:
+        """Return how long the thread sleeps if no order comes; None: without a limit."""
+        if self._is_alive:
+            return FAST_POLL_S if fast_polls_left else POLL_S
+        return RETRY_S if self.is_lost else None
 
     def _try_to_return(self) -> None:
+        """Try to open a keeper on the lost host. If the host answers, wake the supervisor, so that it starts the node."""
         try:
             self._open()
         except Exception as error:  # Ray raises many kinds
@@ -331,62 +385,80 @@ class RemoteHome:
             if not self._is_refusal(error):  # the next start reports a refusal to the user
                 return
         with self._changed:
-            self.is_lost, self.is_back = False, self._shall_run and not self._is_alive
+            self.is_lost = False
+            self.is_back = self._shall_run and not self._is_alive
         _wake_supervisor()
 
     def _open(self) -> None:
+        """Open a new keeper, and measure its host's clock. Raises Ray's errors, OSError."""
         host = self.host or ""
         self._keeper = self._await(KEEPERS_S, lambda: self._hosts.open_keeper(self._config, host))
         self._shared = None
         self._clocks.clear()  # the host may have booted
         for _ in range(5):
-            self._call([])
+            self._call([])  # each call is a sample of the clock
         self.is_lost = False
 
     def _step(self, orders: list[Order]) -> None:
-        if self._keeper is not None and ("spawn",) in orders:
+        """Send the orders and any changed files to the keeper, and store its report. Raises Ray's errors, OSError."""
+        if self._keeper is not None and any(isinstance(order, Spawn) for order in orders):
+            # Nobody polls a keeper while its node is down, so it may have died unnoticed.
             try:
                 self._call([])
-            except Exception:  # it has died while the node was down, and nobody asked it
+            except Exception:  # Ray raises many kinds
                 self._drop_keeper()
         if self._keeper is None:
             self._open()
-        files, share = self._files(), list[Order]()
-        if files != self._shared:
-            ahead = self.clock_ahead_ns
-            rules = [
-                replace(x, from_ns=x.from_ns + ahead, until_ns=x.until_ns + ahead) for x in files[1]
-            ]
-            share = [("share", files[0], rules)]
-        report = self._call(share + orders)
-        self._append(report.output)
+        files = self._files()
+        if files == self._shared:
+            report = self._call(orders)
+        else:
+            report = self._call([Share(files.addresses, self._on_host_clock(files.rules)), *orders])
+        self._append_to_log(report.output)
         with self._changed:
             del self._orders[: len(orders)]
-            self._shared, self.pid = files, report.pid
+            self._shared = files
+            self.pid = report.pid
             self._usage = report.usage or self._usage
             if report.ended is not None:
                 self._end(report.ended)
 
-    def _call(self, orders: list[Order]) -> Any:
+    def _on_host_clock(self, rules: Sequence[Rule]) -> list[Rule]:
+        """Return the rules with their times converted to the host's clock."""
+        ahead_ns = self.clock_ahead_ns
+        return [
+            replace(rule, from_ns=rule.from_ns + ahead_ns, until_ns=rule.until_ns + ahead_ns)
+            for rule in rules
+        ]
+
+    def _call(self, orders: list[Order]) -> Report:
+        """Send orders to the keeper, and return its report. Each call also improves the estimate of the host's clock."""
+        ray = self._hosts.ray
+        keeper = self._keeper
+        number = next(self._call_numbers)
         began_ns = time.monotonic_ns()
-        ray, keeper, number = self._hosts.ray, self._keeper, next(self._numbers)
-        report = self._await(SILENT_S, lambda: ray.get(keeper.step.remote(orders, number)))
-        trip_ns = time.monotonic_ns() - began_ns
-        self._clocks.append((trip_ns, report.now_ns - began_ns - trip_ns // 2))
-        self.clock_ahead_ns = min(self._clocks)[1]
+        report: Report = self._await(SILENT_S, lambda: ray.get(keeper.step.remote(orders, number)))
+        round_trip_ns = time.monotonic_ns() - began_ns
+        halfway_ns = began_ns + round_trip_ns // 2  # we assume that the keeper read its clock then
+        self._clocks.append(_ClockSample(round_trip_ns, report.now_ns - halfway_ns))
+        self.clock_ahead_ns = min(self._clocks).ahead_ns
         return report
 
     def _await(self, limit_s: float, call: Callable[[], Any]) -> Any:
-        """Return the result of a call to Ray. Raises its errors, ConnectionError, TimeoutError."""
-        done, waited_s = in_thread(call), 0.0
+        """Return the result of a call to Ray. Raises Ray's errors, ConnectionError, TimeoutError.
+
+        The limit is only `ANSWER_S` while the supervisor waits for a kill, or for the end of this thread.
+        """
+        done = in_thread(call)
+        waited_s = 0.0
         try:
-            while not wait([done], LOOK_S).done:
-                waited_s += LOOK_S  # time during which this process was suspended does not count
+            while not wait([done], POLL_S).done:
+                waited_s += POLL_S  # time during which this process was suspended does not count
                 if self._keeper is not None:  # a new keeper is slow also on a healthy host
                     self._silent_s = waited_s
                 self._hosts.require(self.host or "")
                 with self._changed:
-                    is_urgent = self.has_left or ("signal", signal.SIGKILL) in self._orders
+                    is_urgent = self.has_left or SendSignal(signal.SIGKILL) in self._orders
                 if waited_s > (ANSWER_S if is_urgent else limit_s):
                     raise TimeoutError(f"no answer in {waited_s:.0f} s")
         finally:
@@ -394,38 +466,46 @@ class RemoteHome:
         return done.result()
 
     def _is_refusal(self, error: Exception) -> bool:
-        """Tell whether the host has answered with an error that waiting does not mend."""
-        # The node still runs. After a loss, Ray is about to end it.
+        """Tell whether the host has answered with an error that waiting does not fix."""
+        # This error means that an old process of the node still runs. After a loss, Ray is about to end it.
         if isinstance(error, BlockingIOError):
             return not self.is_lost
         return isinstance(error, OSError) and not isinstance(error, ConnectionError | TimeoutError)
 
     def _lose(self, error: Exception) -> None:
-        is_refused = self._is_refusal(error)
-        self.is_lost = not is_refused
-        remedy = (
-            "the node starts again when Ray runs there" if self._shall_run else "start Ray there"
-        )
-        advice = f"; {remedy}, or: raftdeck node replace n{self._config.node}"
-        self._append(
-            f"host {self.host}: {last_line(error)}{'' if is_refused else advice}\n".encode()
-        )
+        """Count the node as crashed after a failed call to its keeper, and write the reason to the node's log."""
+        text = f"host {self.host}: {last_line(error)}"
+        if self._is_refusal(error):
+            self.is_lost = False
+            exit_code = NodeExit.DATA_DIR_UNUSABLE
+        else:
+            self.is_lost = True
+            exit_code = NodeExit.HOST_LOST
+            remedy = (
+                "the node starts again when Ray runs there"
+                if self._shall_run
+                else "start Ray there"
+            )
+            text += f"; {remedy}, or: raftdeck node replace n{self._config.node}"
+        self._append_to_log(f"{text}\n".encode())
         with self._changed:
-            self._end(NodeExit.DATA_DIR_UNUSABLE if is_refused else NodeExit.HOST_LOST)
-        self._drop_keeper()  # afterwards, because Ray may hang
+            self._end(exit_code)
+        self._drop_keeper()  # last, because Ray may hang
 
     def _drop_keeper(self) -> None:
+        """Forget the keeper, and try for a second to kill it."""
         keeper, self._keeper = self._keeper, None
         if keeper is not None:
             with contextlib.suppress(Exception):  # Ray is lost
                 within(1, lambda: self._hosts.ray.kill(keeper))
 
     def _end(self, code: int) -> None:
+        """Store the node's exit code for `reap`, and wake the supervisor. The caller holds the lock."""
         self._orders.clear()
-        self._ended = code
+        self._exit_code = code
         _wake_supervisor()
 
-    def _append(self, output: bytes) -> None:
+    def _append_to_log(self, output: bytes) -> None:
         if output:
             with contextlib.suppress(OSError), self.log.path.open("ab") as file:  # a full disk
                 file.write(output)

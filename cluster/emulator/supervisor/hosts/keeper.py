@@ -12,7 +12,7 @@ import shutil
 import signal
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -31,8 +31,39 @@ OUTPUT_BYTES_MAX: Final = 64 << 10
 OWNER: Final = "owner"
 """A file beside the nodes. It names the data directory that last started one of them."""
 
-Order = tuple[Any, ...]
-"""The name of a method of `Keeper`, and its arguments."""
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """Write the files that the node reads from its run directory. The rules' times are on the host's clock."""
+
+    addresses: Addresses
+    rules: list[Rule]
+
+
+@dataclass(frozen=True, slots=True)
+class Spawn:
+    """Start the node, with these changes to its configuration."""
+
+    settings: Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class SendSignal:
+    """Send the node a signal."""
+
+    number: signal.Signals
+
+
+@dataclass(frozen=True, slots=True)
+class SetLimit:
+    """Set a resource limit of the node's process (`ProcessBackend.limit`)."""
+
+    kind: int
+    soft: int | None
+
+
+type Order = Share | Spawn | SendSignal | SetLimit
+"""What the supervisor asks of a keeper."""
 
 
 class Report(NamedTuple):
@@ -47,32 +78,38 @@ class Report(NamedTuple):
 
 def hosted_dir(cluster_id: str) -> Path:
     """Return the directory of a cluster's nodes on this host."""
-    return default_data_dir("x").parent.parent / "hosted" / cluster_id
+    clusters_dir = default_data_dir("any").parent
+    return clusters_dir.parent / "hosted" / cluster_id
 
 
 class Keeper:
-    """A Ray actor. Ray runs its methods on the main thread, one after the other."""
+    """A Ray actor that runs one node on its host. Ray calls its methods on the main thread, one after the other."""
 
     def check_code(self, digest: str) -> None:
-        """See `require_code`."""
+        """Raise OSError unless this host runs the code with the supervisor's digest."""
         require_code(digest)
 
     def open(self, config: NodeConfig, owner: str, *, has_run: bool) -> None:
-        """Make the directories of a node. Raises OSError, also if it runs already, or `has_run` and has no data."""
-        self._data_dir = data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
+        """Prepare the directories of a node. `owner` names the supervisor's data directory (`owner_of`).
+
+        Raises OSError, also if the node runs already, or if it `has_run` before and its data is gone.
+        """
+        data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
+        self._data_dir = data_dir
         if not has_run:
             try:
                 claim_directory(data_dir, Identity(config.cluster_id, config.node))
             except IdentityError as error:
                 raise OSError(str(error)) from None
-        self._require_past()
+        self._require_data()
         if FileLock.is_held(data_dir / "wal" / "LOCK"):
             raise BlockingIOError(
                 f"{data_dir} is in use; end the cluster that runs this node first"
             )
         if _owner_of(data_dir.parent) != owner:  # the user may have moved the data directory
             write_atomically(data_dir.parent / OWNER, owner)
-        for directory in list(data_dir.parents)[:4]:
+        # Make the new path durable: the cluster's directory, `hosted`, `raftdeck` and the state directory.
+        for directory in data_dir.parents[:4]:
             OsFilesystem().sync_dir(str(directory))
         self._run_dir = run_root() / f"hosted.{config.cluster_id[:8]}.n{config.node}"
         make_private(self._run_dir.parent)
@@ -80,10 +117,11 @@ class Keeper:
         config = replace(config, run_dir=self._run_dir, data_dir=data_dir)
         self._starter = Starter()
         self._home = LocalBackend(config, "node", (), self._starter)
-        self._told_bytes = 0
-        self._last: tuple[int, Report] | None = None
+        self._last_call = 0
+        self._last_report: Report | None = None
+        self._reported_bytes = 0
         with contextlib.suppress(FileNotFoundError):  # it is the first start
-            self._told_bytes = self._home.log.path.stat().st_size
+            self._reported_bytes = self._home.log.path.stat().st_size
 
     def step(self, orders: Sequence[Order], number: int = 0) -> Report:
         """Carry out orders, and report. Raises OSError.
@@ -91,45 +129,44 @@ class Keeper:
         Ray repeats a call whose connection broke. So calls are numbered from 1, and a repeated one only
         gets its report again.
         """
-        if self._last is not None and 0 < number <= self._last[0]:
-            return self._last[1]
-        for name, *arguments in orders:
-            getattr(self, name)(*arguments)
+        if self._last_report is not None and 0 < number <= self._last_call:
+            return self._last_report
+        for order in orders:
+            self._carry_out(order)
         self._starter.reap()
-        pid, usage, ended = self._home.pid, self._home.usage(), self._home.reap()
-        self._last = number, Report(time.monotonic_ns(), pid, usage, ended, self._new_output())
-        return self._last[1]
+        pid = self._home.pid  # read it first, because `reap` clears it
+        usage = self._home.usage()
+        exit_code = self._home.reap()
+        self._last_report = Report(time.monotonic_ns(), pid, usage, exit_code, self._new_output())
+        self._last_call = number
+        return self._last_report
 
-    def share(self, addresses: Addresses, rules: list[Rule]) -> None:
-        """Write the files that a node reads from its run directory."""
-        if Addresses.read(self._run_dir) != addresses:
-            addresses.write(self._run_dir)
-        write_rules(self._run_dir, rules)
-
-    def configure(self, settings: Mapping[str, Any]) -> None:
-        """Change the settings with which the node starts."""
-        self._home.configure(settings)
-
-    def spawn(self) -> None:
-        """Start the node."""
-        self._require_past()
-        self._home.spawn()
-
-    def signal(self, number: signal.Signals) -> None:
-        """Send the node a signal."""
-        self._home.signal(number)
-
-    def limit(self, kind: int, soft: int | None) -> None:
-        """Set a limit of the node's process."""
-        with contextlib.suppress(ProcessLookupError):  # it has just ended
-            self._home.limit(kind, soft)
+    def _carry_out(self, order: Order) -> None:
+        """Carry out one order. Raises OSError."""
+        match order:
+            case Share(addresses, rules):
+                if Addresses.read(self._run_dir) != addresses:
+                    addresses.write(self._run_dir)
+                write_rules(self._run_dir, rules)
+            case Spawn(settings):
+                self._home.configure(settings)
+                self._require_data()
+                self._home.spawn()
+            case SendSignal(number):
+                self._home.signal(number)
+            case SetLimit(kind, soft):
+                with contextlib.suppress(ProcessLookupError):  # the node has just ended
+                    self._home.limit(kind, soft)
 
     def close(self) -> None:
-        """Remove the run directory, which has the key."""
+        """Remove the run directory, which has the cluster's secret key."""
         shutil.rmtree(self._run_dir, ignore_errors=True)
 
-    def _require_past(self) -> None:
-        """The node's own guard is on the same disk, so it cannot notice that this disk was emptied."""
+    def _require_data(self) -> None:
+        """Raise FileNotFoundError if the node's data is gone.
+
+        The node cannot notice that itself: on an emptied disk, it would start like a new node.
+        """
         if not (self._data_dir / IDENTITY_FILE).is_file():
             raise FileNotFoundError(
                 f"the files in {self._data_dir} are gone, and without them the node could vote"
@@ -137,17 +174,16 @@ class Keeper:
             )
 
     def _new_output(self) -> bytes:
+        """Return what the node has written to its log since the last report; of a flood, only the end."""
         log = self._home.log
         try:
             with log.path.open("rb") as file:
                 size = os.fstat(file.fileno()).st_size
-                file.seek(
-                    max(self._told_bytes, size - OUTPUT_BYTES_MAX)
-                    if self._told_bytes <= size
-                    else 0
-                )
+                was_rotated = size < self._reported_bytes
+                start = 0 if was_rotated else max(self._reported_bytes, size - OUTPUT_BYTES_MAX)
+                file.seek(start)
                 output = file.read(OUTPUT_BYTES_MAX)
-                self._told_bytes = file.tell()
+                self._reported_bytes = file.tell()
         except OSError:
             return b""
         log.rotate()
@@ -172,5 +208,6 @@ def remove_data(cluster_id: str, owner: str) -> int | None:
 
 
 def _owner_of(directory: Path) -> str | None:
+    """Return the content of a cluster's `OWNER` file; None if there is none."""
     path = directory / OWNER
     return path.read_text(encoding="utf-8") if path.is_file() else None

@@ -28,7 +28,7 @@ TASK_S: Final = 60.0
 
 
 class Placement(msgspec.Struct):
-    """The file. `have_run` are the nodes that have a directory on their host. Nodes that left stay listed."""
+    """The content of `hosts.json`. `have_run` are the nodes that have a directory on their host. Nodes that left stay listed."""
 
     hosts: dict[int, str] = {}
     have_run: set[int] = set()
@@ -78,7 +78,8 @@ def on_hosts(
     try:
         task, digest = ray.remote(call_checked), code_digest()
         tasks = [
-            task.options(**on_host(host)).remote(digest, function, *its) for host, its in calls
+            task.options(**on_host(host)).remote(digest, function, *arguments)
+            for host, arguments in calls
         ]
         return list(ray.get(tasks, timeout=TASK_S))
     except Exception as error:  # Ray raises many kinds

@@ -1,6 +1,7 @@
 """What `--on` does before it needs Ray, and the parts of it that are pure."""
 
 import fcntl
+import pickle
 import signal
 import sys
 import threading
@@ -8,17 +9,18 @@ from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 import zmq
 
 from cluster.common.exits import CommandError, Exit
 from cluster.emulator.spec import ClusterSpec, prepare_data_dir
+from cluster.emulator.supervisor.children.nodelog import NodeLog
 from cluster.emulator.supervisor.hosts import code, keeper
 from cluster.emulator.supervisor.hosts.connection import RayPool, call_checked, connect
 from cluster.emulator.supervisor.hosts.homes import Hosts, RemoteHome
-from cluster.emulator.supervisor.hosts.keeper import Keeper
+from cluster.emulator.supervisor.hosts.keeper import Keeper, SendSignal, SetLimit, Share, Spawn
 from cluster.emulator.supervisor.hosts.placement import Placement, owner_of
 from cluster.operate.stored import remove_data
 from cluster.testing.sim.campaigns.campaign import Campaign
@@ -26,7 +28,7 @@ from cluster.testing.sim.campaigns.parallel import spread
 from dashboard.cli.main import main
 from node.config import NODES_MAX
 from node.system.channels import CHANNELS
-from node.transport.tcp import Addresses
+from node.transport.tcp import Addresses, make_key
 from tests.support.waiting import until
 
 
@@ -160,6 +162,27 @@ def test_a_moved_directory_also_owns_the_nodes_that_have_left(hosted, tmp_path) 
     assert is_removed_by(replace(hosted, data_dir=tmp_path / "link"))
 
 
+def test_a_keeper_carries_out_the_orders_of_a_repeated_call_once(hosted, monkeypatch) -> None:
+    backend = Mock(pid=7, log=NodeLog(hosted.data_dir / "node.log"))
+    monkeypatch.setattr(keeper, "LocalBackend", lambda *_: backend)
+    actor = Keeper()
+    actor.open(hosted.node_config(1, hosted.data_dir), owner_of(hosted), has_run=True)
+    addresses = Addresses(hosted.tcp_port, make_key(actor._run_dir), {1: "127.0.0.1"})
+    orders = [Share(addresses, []), Spawn({"seed": 2}), SetLimit(1, 2), SendSignal(signal.SIGSTOP)]
+    report = actor.step(pickle.loads(pickle.dumps(orders)), 1)  # as Ray sends them
+    assert report.pid == 7
+    assert actor.step(orders, 1) is report
+    assert Addresses.read(actor._run_dir) == addresses
+    assert backend.method_calls == [
+        call.configure({"seed": 2}),
+        call.spawn(),
+        call.limit(1, 2),
+        call.signal(signal.SIGSTOP),
+        call.usage(),
+        call.reap(),
+    ]
+
+
 def test_a_keeper_that_does_not_open_delays_no_fault(tmp_path) -> None:
     given_up = threading.Event()
     hosts = Mock(open_keeper=lambda *_: given_up.wait())
@@ -211,7 +234,7 @@ def test_a_pool_submits_unfinished_tasks_again_when_ray_loses_a_host(monkeypatch
         until(lambda: ray.nodes.call_count > 1)
         hosts[1]["Alive"] = False
         assert (finished.result(60), stuck.result(60)) == (1, 2)
-    assert [call.args[-1] for call in remote.call_args_list] == [-1, -2, -2]
+    assert [made.args[-1] for made in remote.call_args_list] == [-1, -2, -2]
     assert "Ray has lost b" in capfd.readouterr().err
 
 
