@@ -8,13 +8,13 @@ from types import TracebackType
 
 @dataclass(frozen=True, slots=True)
 class BlockSettings:
-    """The arguments of one block."""
+    """The arguments of one call of `LocalCluster.explore`."""
 
     without: Collection[str]
     time_limit_s: float
     keep_going: bool = False
     variable: str = ""
-    """The cluster's name in a test of Python."""
+    """The name of the variable that holds the cluster in the user's test."""
 
 
 type Explorer = Callable[[BlockSettings], AbstractContextManager[None]]

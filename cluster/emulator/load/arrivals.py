@@ -16,11 +16,12 @@ QUEUE_MAX: Final = 16_384
 class PoissonArrivals:
     """Operations become due at random, whatever the cluster does. Thread-safe.
 
-    Consecutive runs share one, so what became due between two runs is sent late, and counts as late.
+    Consecutive runs of a load share one such object, so what became due between two runs is sent late, and counts as late.
     """
 
     def __init__(self, rate: float, now: int, seed: int | None = None) -> None:
-        self._per_ns, self._rng = rate / SECOND, random.Random(seed)
+        self._per_ns = rate / SECOND
+        self._rng = random.Random(seed)
         self.queue_max = min(QUEUE_MAX, max(QUEUE_MIN, round(rate * QUEUE_S)))
         self._lock = threading.Lock()
         self._queue: deque[int] = deque()
@@ -48,6 +49,7 @@ class PoissonArrivals:
             return len(self._queue), round(self._unsent)
 
     def _advance(self, now: int) -> None:
+        """Queue the operations that have become due by `now`. Those that find the queue full count as unsent."""
         while self._next_ns <= now and len(self._queue) < self.queue_max:
             self._queue.append(self._next_ns)
             self._next_ns += self._gap_ns()
@@ -57,4 +59,5 @@ class PoissonArrivals:
             self._next_ns = now + self._gap_ns()
 
     def _gap_ns(self) -> int:
+        """Draw the time between two arrivals."""
         return 1 + int(self._rng.expovariate(self._per_ns))

@@ -34,7 +34,8 @@ HISTORY_BYTES: Final = 32 << 20
 """etcd keeps between one and two times this much of the load's history."""
 QUOTA_BYTES: Final = 2 << 30
 """The default of etcd. Before version 3.6, it does not report its quota."""
-_OTHER_KEYS: Final = (b"\0", PREFIX), (PREFIX[:-1] + bytes([PREFIX[-1] + 1]), b"\0")
+_OTHER_KEYS: Final = (b"\0", PREFIX), (prefix_end(PREFIX), b"\0")
+"""The ranges of keys below and above those of the load."""
 _FULL: Final = (
     "half of etcd's quota is in use, and it holds keys that you wrote; compact and defragment it"
 )
@@ -46,34 +47,47 @@ class EtcdTarget:
     """Talks to the leader, and never repeats a put. Any thread may call it."""
 
     def __init__(self, addresses: Sequence[str], *, run_dir: Path | None = None) -> None:
-        self._run_dir, self._read_at_s = run_dir, 0.0
+        self._run_dir = run_dir
         self._hardware: Hardware | None = None
-        self._addresses, self._connections = addresses, Connections()
+        self._read_at_s = 0.0
+        """When `_hardware` is next read from the run directory."""
+        self._addresses = addresses
+        self._connections = Connections()
         self._leader = ""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
         self._unanswered: dict[bytes, bytes] = {}
         """The serial of each key whose last put has no known outcome."""
         self._lock = threading.Lock()
-        self._written = self._marked_revision = 0
+        self._marked_revision = 0
+        """The revision up to which the next compaction goes."""
+        self._written = 0
+        """The bytes of history since that revision."""
         self._is_full = False
+        """Whether the load must pause, because it may not compact, and half of etcd's quota is used."""
 
     def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
         """See `Target`. Raises `ClientError` if there is no leader."""
         return self._threads.submit(self._put, self._find_leader(), key, value)
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """See `Target`. All values would block an emulated NIC, so there it returns only the serials in doubt."""
+        """Read keys from the leader. Raises `ClientError`.
+
+        All values together would block an emulated NIC. So on emulated hardware the items have no values, except
+        that a key whose put had no answer gets that put's serial number if it was applied.
+        """
         self._leader = ""  # a read follows every change in the cluster
         if self._is_full:
             self._make_room(self._find_leader(), self._marked_revision)
         if self._is_full:
             raise DefiniteError(_FULL)
-        span, leader = encoded(key=min(keys), range_end=max(keys) + b"\0"), self._find_leader()
+        leader = self._find_leader()
+        span = encoded(key=min(keys), range_end=max(keys) + b"\0")
         answer = self._call(leader, "kv/range", {**span, "keys_only": bool(self._hardware)})
         items = answer.get("kvs", [])
         if self._hardware:
             items += chain.from_iterable(self._threads.map(self._if_applied, self._unanswered))
-        found = {item.key: item for item in (item_of(x, KeyValue) for x in items)}
+        decoded = [item_of(item, KeyValue) for item in items]
+        found = {item.key: item for item in decoded}
         return [found.get(key) for key in keys]
 
     def close(self) -> None:
@@ -82,38 +96,56 @@ class EtcdTarget:
         self._connections.close()
 
     def _if_applied(self, key: bytes) -> list[dict[str, str]]:
-        """Return the key's item if its value begins with the unanswered serial."""
-        serial, name = self._unanswered[key], encoded(key=key)
-        # The rest of a value is text.
-        before = (int.from_bytes(serial) - 1).to_bytes(SERIAL_BYTES) + b"\xff"
-        bounds = {"GREATER": before, "LESS": prefix_end(serial)}
-        tests = [
-            name | {"target": "VALUE", "result": x, **encoded(value=bounds[x])} for x in bounds
+        """Ask etcd whether the unanswered put of a key was applied, without fetching the value.
+
+        If so, return the key's item, with the put's serial number as its value. Otherwise return no item.
+        """
+        serial = self._unanswered[key]
+        name = encoded(key=key)
+        # etcd cannot test a prefix, so we test a range. The rest of a value is text, and sorts below 0xff.
+        below_serial = (int.from_bytes(serial) - 1).to_bytes(SERIAL_BYTES) + b"\xff"
+        above_serial = prefix_end(serial)
+        txn = {
+            "compare": [
+                {**name, "target": "VALUE", "result": "GREATER", **encoded(value=below_serial)},
+                {**name, "target": "VALUE", "result": "LESS", **encoded(value=above_serial)},
+            ],
+            "success": [{"request_range": {**name, "keys_only": True}}],
+        }
+        responses = self._call(self._leader, "kv/txn", txn).get("responses", ())
+        return [
+            response["response_range"]["kvs"][0] | encoded(value=serial) for response in responses
         ]
-        txn = {"compare": tests, "success": [{"request_range": {**name, "keys_only": True}}]}
-        answers = self._call(self._leader, "kv/txn", txn).get("responses", ())
-        return [x["response_range"]["kvs"][0] | encoded(value=serial) for x in answers]
 
     def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
+        """Send one put. After every `HISTORY_BYTES`, also compact the history up to the previous such point."""
         if self._is_full:
             raise IndefiniteError(_FULL)  # see `_call`
         self._unanswered[key] = value[:SERIAL_BYTES]
         answer = self._call(address, "kv/put", encoded(key=key, value=value))
         self._unanswered.pop(key, None)
-        revision, old = int(answer["header"]["revision"]), 0
+        revision = int(answer["header"]["revision"])
+        compact_to = 0
         with self._lock:
             self._written += len(value) + _REVISION_BYTES
             if self._written >= HISTORY_BYTES:
-                old, self._marked_revision, self._written = self._marked_revision, revision, 0
-        if old:
+                compact_to = self._marked_revision
+                self._marked_revision = revision
+                self._written = 0
+        if compact_to:
             with contextlib.suppress(ClientError):  # the next compaction covers it
-                self._make_room(address, old)
+                self._make_room(address, compact_to)
         return Outcome(OutcomeCode.OK, revision)
 
     def _make_room(self, address: str, revision: int) -> None:
-        """Compact up to a revision, or find out whether the load may go on without that."""
-        spans = ({**encoded(key=a, range_end=b), "count_only": True} for a, b in _OTHER_KEYS)
-        if any(int(self._call(address, "kv/range", span).get("count", 0)) for span in spans):
+        """Compact the history up to a revision. If a user has keys too, only check whether etcd is half full."""
+        spans = (
+            {**encoded(key=start, range_end=end), "count_only": True} for start, end in _OTHER_KEYS
+        )
+        has_user_keys = any(
+            int(self._call(address, "kv/range", span).get("count", 0)) for span in spans
+        )
+        if has_user_keys:
             status = self._call(address, "maintenance/status", {})
             quota = max(0, int(status.get("dbSizeQuota", 0))) or QUOTA_BYTES
             self._is_full = int(status.get("dbSizeInUse", 0)) > quota // 2
@@ -122,9 +154,11 @@ class EtcdTarget:
             self._call(address, "kv/compaction", {"revision": revision})
 
     def _find_leader(self) -> str:
+        """Return the leader's address. If it is unknown, ask all members, and take the claim with the highest term."""
         if not self._leader:
             self._connections.close()  # a member may have restarted
-            claims, problem = [], "no member is the leader"
+            claims = []
+            problem = "no member is the leader"
             for address in self._addresses:
                 try:
                     status = self._call(address, "maintenance/status", {}, STATUS_TIMEOUT_S)
@@ -135,18 +169,21 @@ class EtcdTarget:
                     claims.append((int(status["raftTerm"]), address))
             if not claims:
                 raise DefiniteError(problem)
-            self._leader = max(claims)[1]
+            _, self._leader = max(claims)
         return self._leader
 
     def _call(self, address: str, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
-        """Every failure counts as indefinite, so that the load reads its keys, which finds the leader."""
-        if self._run_dir is not None and (now_s := monotonic()) >= self._read_at_s:
+        """Post a request to etcd's JSON gateway, and return the answer.
+
+        Every failure raises `IndefiniteError`. The load then reads its keys back, which also finds the new leader.
+        """
+        now_s = monotonic()
+        if self._run_dir is not None and now_s >= self._read_at_s:
             self._hardware = read_machines(self._run_dir)
             self._read_at_s = now_s + _HARDWARE_AGE_S_MAX
         if hardware := self._hardware:
-            timeout_s = (
-                _TIMEOUT_FACTOR * timeout_s + max(hardware.round_trips.values(), default=0) / 1e9
-            )
+            longest_round_trip_s = max(hardware.round_trips.values(), default=0) / 1e9
+            timeout_s = _TIMEOUT_FACTOR * timeout_s + longest_round_trip_s
         try:
             return self._connections.post(address, f"/v3/{path}", body, timeout_s)
         except (OSError, ClientError) as error:

@@ -16,7 +16,7 @@ GROWTH_BYTES_MAX: Final = 1 << 30
 """For each node. With the default settings, a node's log and snapshots need about half of it."""
 FREE_BYTES_MIN: Final = 2 << 30
 """Several seconds of the fastest load. On a small file system, a tenth of its size is enough."""
-LOOK_S: Final = 1.0
+CHECK_INTERVAL_S: Final = 1.0
 
 
 class LoadGuard:
@@ -25,26 +25,34 @@ class LoadGuard:
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._knobs = Knobs()
-        self._turned_s = self._look_at_s = 0.0
-        self._first_bytes = self._nodes = 0
+        self._knobs_changed_s = 0.0
+        self._next_check_s = 0.0
+        self._first_bytes = 0
+        """The size of the cluster's files when the load was switched on."""
+        self._nodes = 0
+        """How many nodes have existed since then. The files of a removed node stay."""
 
     def reason_to_stop(self, knobs: Knobs, now_s: float) -> str:
         """Return why the load must stop; empty if it may go on."""
         if knobs.load and not self._knobs.load:
-            self._first_bytes, self._nodes = self._stored_bytes(), knobs.nodes
-        else:  # the files of a removed node stay
+            self._first_bytes = self._stored_bytes()
+            self._nodes = knobs.nodes
+        else:
             self._nodes += max(0, knobs.nodes - self._knobs.nodes)
         if knobs != self._knobs:
-            self._knobs, self._turned_s, self._look_at_s = knobs, now_s, now_s
-        if not knobs.load or now_s < self._look_at_s:
+            self._knobs = knobs
+            self._knobs_changed_s = now_s
+            self._next_check_s = now_s
+        if not knobs.load or now_s < self._next_check_s:
             return ""
-        self._look_at_s = now_s + LOOK_S
-        if now_s - self._turned_s >= UNATTENDED_S:
+        self._next_check_s = now_s + CHECK_INTERVAL_S
+        if now_s - self._knobs_changed_s >= UNATTENDED_S:
             return f"no knob was changed for {UNATTENDED_S // 60} minutes"
         disk = shutil.disk_usage(self._data_dir)
         if disk.free < min(FREE_BYTES_MIN, disk.total // 10):
             return f"the disk has only {disk.free >> 20:,} MiB free"
-        if (grown := self._stored_bytes() - self._first_bytes) > GROWTH_BYTES_MAX * self._nodes:
+        grown = self._stored_bytes() - self._first_bytes
+        if grown > GROWTH_BYTES_MAX * self._nodes:
             return f"the cluster's files have grown by {grown >> 20:,} MiB"
         return ""
 

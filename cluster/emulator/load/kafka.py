@@ -41,26 +41,33 @@ class KafkaTarget:
         self._records = AcknowledgedRecords()
 
     def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
-        """See `Target`."""
+        """Send a put as a record. The future completes on the thread for answers, not on the producer's."""
         done: Future[Outcome] = Future()
         try:
             sent = self._producer.send(TOPIC, value, key, partition=0)
         except KafkaError as error:
             self._answers.submit(done.set_exception, DefiniteError(f"Kafka: {error}"))
             return done
-        sent.add_callback(lambda place: self._answers.submit(self._acked, done, key, place.offset))
-        sent.add_errback(
-            lambda error: self._answers.submit(
-                done.set_exception, IndefiniteError(f"Kafka: {error}")
-            )
-        )
+
+        def on_ack(metadata: Any) -> None:
+            self._answers.submit(self._acked, done, key, metadata.offset)
+
+        def on_error(error: Exception) -> None:
+            self._answers.submit(done.set_exception, IndefiniteError(f"Kafka: {error}"))
+
+        sent.add_callback(on_ack)
+        sent.add_errback(on_error)
         return done
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """See `Target`. Only the sum of the versions is exact, and a put with an unknown outcome is left out."""
+        """Append a marker to find the end of the log, and return the keys with the records that it still has.
+
+        Only the sum of the versions is exact, and a put with an unknown outcome is left out.
+        """
         try:
             self._producer = self._producer or self._connect()
-            end = self._producer.send(TOPIC, b"", partition=0).get(2 * DELIVERY_MS / 1000).offset
+            marker = self._producer.send(TOPIC, b"", partition=0)
+            end = marker.get(2 * DELIVERY_MS / 1000).offset
         except KafkaError as error:
             raise IndefiniteError(f"Kafka: {error}") from None
         return self._answers.submit(self._records.read, keys, {0: end}).result()
@@ -73,6 +80,7 @@ class KafkaTarget:
         self._answers.shutdown()
 
     def _connect(self) -> Any:
+        """Create the load's topic unless it exists, and return a producer."""
         common = {"bootstrap_servers": self._servers, "request_timeout_ms": REQUEST_MS}
         with (
             contextlib.closing(KafkaAdminClient(**common)) as admin,

@@ -21,7 +21,7 @@ from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.load.arrivals import PoissonArrivals
 from cluster.emulator.load.audit import AuditedKeys, key_of
 from cluster.emulator.load.plan import OPEN_BYTES_MAX, LoadPlan
-from cluster.emulator.load.puts import Writable, sink_of
+from cluster.emulator.load.puts import PutSink, Writable, sink_of
 from cluster.emulator.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
 from cluster.emulator.load.regions import Latencies, TimedRegions, region_load
 from cluster.emulator.load.run import Load
@@ -87,11 +87,12 @@ class OwnTarget:
     ) -> None:
         """`connect` opens the clients of the writers; without it, they share `client`.
 
-        The auditor opens when it is due, for `read` on emulated hardware.
+        `open_auditor` returns a separate client for `read` if the cluster has emulated hardware, and otherwise None.
         """
         self._open_auditor = open_auditor
         self._auditor: Client | None = None
-        self._client, self._connect = client, connect
+        self._client = client
+        self._connect = connect
         self._writers: Writers | None = None
         self._first_ids = count(1, _IDS_PER_CLIENT)
         self.put_nowait = client.put_nowait
@@ -119,13 +120,14 @@ class OwnTarget:
                 client.close()
 
     def _timed(self, connect: Connect, region: str, config: ClientConfig) -> Client:
+        """Open a client whose requests `timing` records."""
         client = connect(region, config)
         watch_sends(client, self.timing.sending, next(self._first_ids))
         return client
 
 
 class Shape(NamedTuple):
-    """The knobs of the load within its limits. No writers: it is off."""
+    """What the load does: its knobs, reduced to its limits. Without writers, the load is off."""
 
     writers: int = 0
     keys: int = 0
@@ -144,34 +146,43 @@ class Shape(NamedTuple):
 
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
-        """Apply the limits."""
-        wanted = (
-            min(max(IN_FLIGHT_MIN, int(OPEN_AHEAD_S * knobs.rate)), KEYS)
-            if knobs.is_poisson
-            else knobs.writers
-        )
-        keys = min(max(KEYS, wanted), BYTES_MAX // knobs.value_bytes)
-        writers = min(wanted, keys)
-        window = 2 * SYNCS_AHEAD * (1 if knobs.sync == "naive" else knobs.batch)
-        window *= window < writers
+        """Return the shape that the knobs ask for, within the limits of the load."""
         if not knobs.load:
             return cls(layout=layout_of(knobs))
-        reads = (knobs.read_percent, knobs.read_mode) if knobs.has_reads else (0, "")
+        if knobs.is_poisson:
+            arrivals_ahead = int(OPEN_AHEAD_S * knobs.rate)
+            wanted_writers = min(max(IN_FLIGHT_MIN, arrivals_ahead), KEYS)
+        else:
+            wanted_writers = knobs.writers
+        keys = min(max(KEYS, wanted_writers), BYTES_MAX // knobs.value_bytes)
+        writers = min(wanted_writers, keys)
+        writes_per_sync = 1 if knobs.sync == "naive" else knobs.batch
+        window = 2 * SYNCS_AHEAD * writes_per_sync
         return cls(
-            writers,
-            keys,
-            knobs.value_bytes,
-            knobs.rate,
-            window,
-            layout_of(knobs),
-            *reads,
-            bool(knobs.disk or knobs.nic),
-            knobs.is_poisson,
-            Placement(load_regions(knobs), knobs.client_batching),
+            writers=writers,
+            keys=keys,
+            value_bytes=knobs.value_bytes,
+            rate=knobs.rate,
+            window=window if window < writers else 0,
+            layout=layout_of(knobs),
+            read_percent=knobs.read_percent if knobs.has_reads else 0,
+            read_mode=knobs.read_mode if knobs.has_reads else "",
+            is_metered=bool(knobs.disk or knobs.nic),
+            is_poisson=knobs.is_poisson,
+            placement=Placement(load_regions(knobs), knobs.client_batching),
         )
+
+
+class _Run(NamedTuple):
+    """The `Load` that runs now, and what it was built from."""
+
+    load: Load
+    shape: Shape
 
 
 class _Slice(NamedTuple):
+    """The answers between two calls of `LiveLoad.take`. The last few slices form the window of the rates."""
+
     began_s: float
     latencies: LatencyHistogram
     acked_bytes: int
@@ -180,19 +191,21 @@ class _Slice(NamedTuple):
 
 
 class LiveLoad:
-    """One thread calls `steer` and `take` about ten times a second."""
+    """Runs the load in a thread of its own. One other thread calls `steer` and `take` about ten times a second."""
 
     def __init__(self, target: Target, open_log: Callable[[], LogTarget] | None = None) -> None:
         """`open_log` is called when the first record is due."""
-        self._target, self._open_log = target, open_log
+        self._target = target
+        self._open_log = open_log
         self.timing = target.timing if isinstance(target, OwnTarget) else WriteTiming()
         self._has_sizes = not isinstance(target, SizelessTarget)
         self._log: LogTarget | None = None
         self._audited: dict[Target, AuditedKeys] = {target: AuditedKeys()}
         self._changed = threading.Condition()
         """Guards the fields below."""
-        self._shape, self._epoch = Shape(), 0
-        self._running: tuple[Load, Shape] | None = None
+        self._shape = Shape()
+        self._epoch = 0
+        self._running: _Run | None = None
         self._sender: SendWindow | None = None
         self._window: deque[_Slice] = deque()
         self._window_s = WINDOW_S
@@ -202,7 +215,7 @@ class LiveLoad:
         self._checker: CheckedReads | None = None
         self._regions: TimedRegions | None = None
         self._arrivals: PoissonArrivals | None = None
-        """They begin with the first run of a shape, and go on through its outages and audits."""
+        """The arrivals begin with the first run of a shape, and go on through its outages and audits."""
         self._reads = Answers()
         self.read_mode = ""
         """The mode of the reads that `take` counts."""
@@ -218,20 +231,28 @@ class LiveLoad:
         return self._log.layout if self._log else None
 
     def steer(self, knobs: Knobs, epoch: int) -> None:
-        """Follow the knobs. A new epoch causes an audit, also while the load is off."""
+        """Follow the knobs: end the current run if its shape or the epoch has changed.
+
+        A new epoch causes an audit, also while the load is off.
+        """
         with self._changed:
             if knobs.read_mode != self.read_mode:
-                self.read_mode, self._reads, self._checker = knobs.read_mode, Answers(), None
-            if (wanted := (Shape.of(knobs), epoch)) != (self._shape, self._epoch):
-                if wanted[0] != self._shape:
-                    self._arrivals = None
-                self._shape, self._epoch = wanted
-                self._changed.notify()
-                if self._running is not None:
-                    self._running[0].stop()
-                # Across an election, Poisson arrivals keep their places in the queue.
-                if self._sender is not None and self._arrivals is None:
-                    self._sender.withdraw("the load has changed")
+                self.read_mode = knobs.read_mode
+                self._reads = Answers()
+                self._checker = None
+            shape = Shape.of(knobs)
+            if shape == self._shape and epoch == self._epoch:
+                return
+            if shape != self._shape:
+                self._arrivals = None
+            self._shape = shape
+            self._epoch = epoch
+            self._changed.notify()
+            if self._running is not None:
+                self._running.load.stop()
+            # Across an election, Poisson arrivals keep their places in the queue.
+            if self._sender is not None and self._arrivals is None:
+                self._sender.withdraw("the load has changed")
 
     def close(self) -> None:
         """Submit nothing more. The thread ends when the pending operations have ended."""
@@ -245,41 +266,52 @@ class LiveLoad:
             raise self._crash
         with self._changed:
             self._slice()
-            latencies, seconds = LatencyHistogram(), self._sliced_s - self._window[0].began_s
-            reads = Answers()
-            for part in self._window:
-                reads.merge(part.reads)
-                latencies.merge(part.latencies)
-            size = sum(part.acked_bytes for part in self._window)
-            arrivals, parts = self._arrivals, [part.regions for part in self._window]
-            queued, unsent = arrivals.backlog(time.monotonic_ns()) if arrivals else (0, 0)
-            figures = LoadFigures(
-                writes_per_s=round(latencies.count / seconds, 1),
-                bytes_per_s=round(size / seconds) if self._has_sizes else None,
-                p50_ms=latencies.quantile_ms(0.5),
-                p99_ms=latencies.quantile_ms(0.99),
-                writers=self._shape.writers,
-                acked=self._acked,
-                problem=self._problem if self._shape.writers else "",
-                reads_per_s=round(reads.latencies.count / seconds, 1),
-                read_p50_ms=reads.latencies.quantile_ms(0.5),
-                read_p99_ms=reads.latencies.quantile_ms(0.99),
-                stale_per_s=round(reads.stale / seconds, 1),
-                reads=self._reads.latencies.count,
-                stale=self._reads.stale,
-                queued=queued + (self._sender.waiting if arrivals and self._sender else 0),
-                unsent=unsent,
-                is_finishing=self._running is not None and self._running[1] != self._shape,
-                regions=tuple(
-                    region_load(x, parts, seconds) for x in self._shape.placement.regions
-                ),
-            )
+            figures = self._figures()
+            audits = self._audits
+            self._audits = []
+            self._acked = 0
             self._reads = Answers()
-            audits, self._audits, self._acked = self._audits, [], 0
         return figures, audits
 
+    def _figures(self) -> LoadFigures:
+        """Return the rates and latencies of the window, and the current counters. The caller holds the lock."""
+        seconds = self._sliced_s - self._window[0].began_s
+        writes = LatencyHistogram()
+        reads = Answers()
+        for time_slice in self._window:
+            writes.merge(time_slice.latencies)
+            reads.merge(time_slice.reads)
+        acked_bytes = sum(time_slice.acked_bytes for time_slice in self._window)
+        by_region = [time_slice.regions for time_slice in self._window]
+        queued = unsent = 0
+        if self._arrivals is not None:
+            queued, unsent = self._arrivals.backlog(time.monotonic_ns())
+            if self._sender is not None:
+                queued += self._sender.waiting
+        return LoadFigures(
+            writes_per_s=round(writes.count / seconds, 1),
+            bytes_per_s=round(acked_bytes / seconds) if self._has_sizes else None,
+            p50_ms=writes.quantile_ms(0.5),
+            p99_ms=writes.quantile_ms(0.99),
+            writers=self._shape.writers,
+            acked=self._acked,
+            problem=self._problem if self._shape.writers else "",
+            reads_per_s=round(reads.latencies.count / seconds, 1),
+            read_p50_ms=reads.latencies.quantile_ms(0.5),
+            read_p99_ms=reads.latencies.quantile_ms(0.99),
+            stale_per_s=round(reads.stale / seconds, 1),
+            reads=self._reads.latencies.count,
+            stale=self._reads.stale,
+            queued=queued,
+            unsent=unsent,
+            is_finishing=self._running is not None and self._running.shape != self._shape,
+            regions=tuple(
+                region_load(region, by_region, seconds) for region in self._shape.placement.regions
+            ),
+        )
+
     def _slice(self) -> None:
-        """Move the newest answers into the window."""
+        """Add the newest answers to the window as one slice. The caller holds the lock."""
         load, shape = self._running or (None, Shape())
         latencies = LatencyHistogram() if load is None else load.take_latencies()
         size = latencies.count * (len(key_of(0)) + shape.value_bytes)
@@ -291,6 +323,10 @@ class LiveLoad:
         self._acked += latencies.count
         if latencies.count or reads.latencies.count:
             self._problem = ""
+        self._trim_window(shape, latencies)
+
+    def _trim_window(self, shape: Shape, latencies: LatencyHistogram) -> None:
+        """Drop the slices that are older than the window. On slow devices, the window spans two median latencies."""
         if not shape.is_metered:
             self._window_s = WINDOW_S
         elif median_ms := latencies.quantile_ms(0.5):
@@ -301,27 +337,23 @@ class LiveLoad:
             self._window.popleft()
 
     def _work(self) -> None:
-        audited = 0
+        """Alternate between audits and runs until the load is closed. Runs in the load's thread."""
+        audited_epoch = 0
         while True:
             with self._changed:
-                while (
-                    not self._shape.writers and self._epoch == audited and not self._has_old_log()
-                ):
+                while self._is_idle(audited_epoch):
                     self._changed.wait()
                 if self._is_closed:
                     return
-                shape, epoch = self._shape, self._epoch
+                shape = self._shape
+                epoch = self._epoch
             try:
                 target = self._target_of(shape)
-                is_unsure = any(keys.has_unknown for keys in self._audited.values())
-                if epoch != audited or is_unsure or shape.keys > len(self._audited[target]):
+                if epoch != audited_epoch or self._has_keys_to_read(target, shape):
                     self._audit(target, shape.keys, epoch)
-                    audited = epoch
+                    audited_epoch = epoch
                     continue
-                if self._log and (shape.layout or self.layout):
-                    self._log.lay_out(
-                        shape.layout if shape.writers or shape.layout == self.layout else None
-                    )
+                self._update_log(shape)
                 if shape.writers:
                     self._write(target, shape, epoch)
             except ClientError as error:
@@ -331,10 +363,27 @@ class LiveLoad:
                 self._crash = error
                 return
 
-    def _has_old_log(self) -> bool:
-        return self.layout not in (None, self._shape.layout)
+    def _is_idle(self, audited_epoch: int) -> bool:
+        """Tell whether the thread has nothing to do: no writers, no audit, and no outdated log to remove."""
+        has_outdated_log = self.layout not in (None, self._shape.layout)
+        return not self._shape.writers and self._epoch == audited_epoch and not has_outdated_log
+
+    def _has_keys_to_read(self, target: Target, shape: Shape) -> bool:
+        """Tell whether an audit must precede the next run: a put's outcome is unknown, or the shape has new keys."""
+        has_unknown = any(keys.has_unknown for keys in self._audited.values())
+        return has_unknown or shape.keys > len(self._audited[target])
+
+    def _update_log(self, shape: Shape) -> None:
+        """Give the load's log the layout of the shape. While the load is off, an outdated log is only removed."""
+        if self._log is None or not (shape.layout or self.layout):
+            return
+        if shape.writers or shape.layout == self.layout:
+            self._log.lay_out(shape.layout)
+        else:
+            self._log.lay_out(None)
 
     def _target_of(self, shape: Shape) -> Target:
+        """Return where a shape writes: to the keys, or to the load's log, which is opened at its first use."""
         if shape.layout is None or self._open_log is None:
             return self._target
         if self._log is None:
@@ -343,59 +392,92 @@ class LiveLoad:
         return self._log
 
     def _audit(self, used: Target, wanted: int, epoch: int) -> None:
-        """Read `wanted` keys of the target in use, and all that were read before, also those of the other target."""
-        found = []
+        """Read back all keys of every target, and record the missing writes. Read at least `wanted` keys of `used`."""
+        # Read everything first. If a read failed after a comparison, the losses of that comparison would go unreported.
+        readings = []
         for target, keys in self._audited.items():
-            names = [key_of(n) for n in range(max(wanted if target is used else 0, len(keys)))]
-            found.append((keys, names, target.read(names) if names else ()))
-        lost, vanished = zip(
-            *(keys.compare(names, items) for keys, names, items in found), strict=True
-        )
+            key_count = max(wanted, len(keys)) if target is used else len(keys)
+            names = [key_of(number) for number in range(key_count)]
+            items = target.read(names) if names else ()
+            readings.append((keys, names, items))
+        lost = vanished = 0
+        for keys, names, items in readings:
+            newly_lost, newly_vanished = keys.compare(names, items)
+            lost += newly_lost
+            vanished += newly_vanished
         with self._changed:
-            self._audits.append(Audit(epoch, sum(lost), sum(vanished)))
+            self._audits.append(Audit(epoch, lost, vanished))
 
     def _write(self, target: Target, shape: Shape, epoch: int) -> None:
-        keys, arrivals = self._audited[target], None
+        """Build a `Load` for the shape, and run it until `steer` stops it or an operation fails."""
+        keys = self._audited[target]
+        arrivals = None
         if shape.is_poisson:
             arrivals = self._arrivals or PoissonArrivals(shape.rate, time.monotonic_ns())
-        due_ns = time.monotonic_ns if arrivals is None else lambda: arrivals.taken_ns
-        plan = LoadPlan(
-            keys.workload(shape.keys, shape.value_bytes),
-            shape.writers,
-            timeout_s=PUT_TIMEOUT_S,
-            rate=shape.rate or None,
-            is_ceiling=bool(shape.rate) and not arrivals,
-            arrivals=arrivals,
-        )
-        own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
-        sink = sink_of(own or target)
-        sender = SendWindow(sink, shape.window) if shape.window else None
-        if arrivals and not sender:
-            puts_min = max(2 * SYNCS_AHEAD, OPEN_AHEAD_BYTES // shape.value_bytes)
-            sender = SendWindow(sink, puts_min, OPEN_AHEAD_S)
+
+        def due_ns() -> int:
+            """Return when the operation that is being submitted became due."""
+            return time.monotonic_ns() if arrivals is None else arrivals.taken_ns
+
+        plan = _plan_of(shape, keys, arrivals)
+        # Only raftdeck's own nodes offer reads and the timing of single writes.
+        own_client = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
+        sink = sink_of(own_client or target)
+        sender = _send_window_of(shape, sink)
         client = sender or sink
         checker = regions = None
-        if shape.read_percent and own:
-            client = ReadsAndWrites(client, own.get_nowait)
+        if shape.read_percent and own_client:
+            client = ReadsAndWrites(client, own_client.get_nowait)
             checker = CheckedReads(keys, due_ns)
-            plan = replace(
-                plan,
-                read_percent=shape.read_percent,
-                mode=MODES[shape.read_mode],
-                existing=[*map(key_of, range(shape.keys))],
-                reads_apart=True,
-            )
+            plan = _with_reads(plan, shape)
         if shape.placement.regions:
             regions = TimedRegions(checker or keys, shape.placement.regions, due_ns)
-        load = Load(client, plan, regions or checker or keys, timing=self.timing if own else None)
+        outermost_observer = regions or checker or keys
+        load = Load(client, plan, outermost_observer, timing=self.timing if own_client else None)
         with self._changed:
-            if (shape, epoch) != (self._shape, self._epoch):
-                return
-            self._running, self._sender, self._checker = (load, shape), sender, checker
-            self._arrivals, self._regions = arrivals, regions
+            if shape != self._shape or epoch != self._epoch:
+                return  # `steer` came meanwhile, and could not stop this run
+            self._running = _Run(load, shape)
+            self._sender = sender
+            self._checker = checker
+            self._arrivals = arrivals
+            self._regions = regions
         try:
             load.run()
         finally:
             with self._changed:
                 self._slice()
                 self._running = None
+
+
+def _plan_of(shape: Shape, keys: AuditedKeys, arrivals: PoissonArrivals | None) -> LoadPlan:
+    """Return the plan for the puts of an endless run."""
+    return LoadPlan(
+        keys.workload(shape.keys, shape.value_bytes),
+        outstanding=shape.writers,
+        timeout_s=PUT_TIMEOUT_S,
+        rate=shape.rate or None,
+        is_ceiling=bool(shape.rate) and arrivals is None,
+        arrivals=arrivals,
+    )
+
+
+def _with_reads(plan: LoadPlan, shape: Shape) -> LoadPlan:
+    """Return the plan with the shape's share of single reads."""
+    return replace(
+        plan,
+        read_percent=shape.read_percent,
+        mode=MODES[shape.read_mode],
+        existing=[key_of(number) for number in range(shape.keys)],
+        reads_apart=True,
+    )
+
+
+def _send_window_of(shape: Shape, sink: PutSink) -> SendWindow | None:
+    """Return a window that keeps a long queue of puts out of the cluster; None if no such queue can form."""
+    if shape.window:
+        return SendWindow(sink, shape.window)
+    if shape.is_poisson:
+        puts_min = max(2 * SYNCS_AHEAD, OPEN_AHEAD_BYTES // shape.value_bytes)
+        return SendWindow(sink, puts_min, OPEN_AHEAD_S)
+    return None

@@ -37,8 +37,10 @@ class AcknowledgedOffsets:
 
     def add(self, offset: int) -> None:
         """Add an offset above all others."""
-        continues = self._runs and self._runs[-1].stop == offset
-        self._runs.append(range(self._runs.pop().start if continues else offset, offset + 1))
+        start = offset
+        if self._runs and self._runs[-1].stop == offset:
+            start = self._runs.pop().start  # it continues the last run
+        self._runs.append(range(start, offset + 1))
 
 
 class AcknowledgedRecords:
@@ -59,12 +61,16 @@ class AcknowledgedRecords:
         return _STORED
 
     def read(self, keys: Sequence[bytes], ends: Mapping[int, int]) -> list[KeyValue | None]:
-        """Take the ends of partitions, and return the keys. Only the sum of their versions is exact."""
-        self._lost += sum(self.partitions[x].lost_from(end) for x, end in ends.items())
+        """Count the records that lie beyond the `ends` of their partitions as lost, and return the keys.
+
+        The key of a lost record is unknown, so the loss is taken from any keys. Only the sum of the versions is exact.
+        """
+        self._lost += sum(self.partitions[number].lost_from(end) for number, end in ends.items())
         versions = self._versions
         for key, version in versions.items():
             taken = min(version, self._lost)
-            versions[key], self._lost = version - taken, self._lost - taken
+            versions[key] -= taken
+            self._lost -= taken
         return [
             KeyValue(key, b"", _REVISION, _REVISION, versions[key]) if key in versions else None
             for key in keys

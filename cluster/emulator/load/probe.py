@@ -92,7 +92,9 @@ class AckTimes:
 
         def find() -> float | None:
             later = range(bisect_right(self._acked_s, moment_s), len(self._acked_s))
-            return next((self._acked_s[n] for n in later if times_s[n] > moment_s), None)
+            return next(
+                (self._acked_s[write] for write in later if times_s[write] > moment_s), None
+            )
 
         with self._changed:
             self._changed.wait_for(lambda: self.done or find() is not None, timeout_s)
@@ -134,6 +136,7 @@ class Probe(AckTimes, Closing):
         self._thread.join()
 
     def _write(self, put: Callable[[int], bool], pause_s: float) -> None:
+        """Write until the probe is closed. The time of a write counts from its first attempt."""
         began_s = None
         try:
             while not self._closing.wait(pause_s):
@@ -155,11 +158,13 @@ class KeyProbe(Probe):
 
     def count_lost(self) -> tuple[int, int]:
         """Read every key back. Return how many miss their last acknowledged value, and how many there are."""
-        acked, lost = self.acked, 0
+        acked = self.acked
+        lost = 0
         numbers = range(max(0, acked - KEYS), acked)
         for number in numbers:
             item = self._client.get(_key(number), TIMEOUT_S).item
-            lost += item is None or not item.value.isdigit() or int(item.value) < number
+            if item is None or not item.value.isdigit() or int(item.value) < number:
+                lost += 1
         return lost, len(numbers)
 
     def _put(self, number: int) -> bool:

@@ -42,13 +42,13 @@ class ReadsAndWrites:
 
 @dataclass(slots=True)
 class Answers:
-    """The answered reads of some time."""
+    """The reads that were answered in one period."""
 
     latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
     stale: int = 0
 
     def merge(self, other: Answers) -> None:
-        """Add those of another time."""
+        """Add the reads of another period."""
         self.latencies.merge(other.latencies)
         self.stale += other.stale
 
@@ -63,12 +63,13 @@ class CheckedReads:
 
     def __init__(self, keys: AuditedKeys, due_ns: Callable[[], int] = time.monotonic_ns) -> None:
         """`due_ns` tells when the operation that is being submitted became due."""
-        self._keys, self._due_ns = keys, due_ns
+        self._keys = keys
+        self._due_ns = due_ns
         self._lock = threading.Lock()
         self._answers = Answers()
 
     def submitted(self, key: bytes, value: bytes | None) -> object:
-        """See `Observer`. After a failed operation it raises that error, which ends the run."""
+        """Note a put, or the revision that a read must reach. After a failed operation, a read raises that error."""
         if value is not None:
             return self._keys.submitted(key, value)
         if self._keys.error is not None:
@@ -76,7 +77,7 @@ class CheckedReads:
         return _Read(self._keys.revision_of(key), self._due_ns())
 
     def answered(self, operation: Any, answer: Any) -> None:
-        """See `Observer`."""
+        """Pass the answer to a put on to the keys. Time the answer to a read, and count it if it is stale."""
         if not isinstance(operation, _Read):
             self._keys.answered(operation, answer)
         elif isinstance(answer, ClientError):
@@ -84,7 +85,8 @@ class CheckedReads:
         else:
             with self._lock:
                 self._answers.latencies.add(time.monotonic_ns() - operation.began_ns)
-                self._answers.stale += answer.revision < operation.revision_min
+                if answer.revision < operation.revision_min:
+                    self._answers.stale += 1
 
     def take(self) -> Answers:
         """Return the answers since the last call. Any thread may call this."""

@@ -35,14 +35,15 @@ STICKY_BLOCK: Final = 4_096
 
 
 class RecordTarget:
-    """Call `lay_out` and `read` only while no put is under way."""
+    """Writes the load's puts as records. Call `lay_out` and `read` only while no put is under way."""
 
     def __init__(self, endpoints: Endpoints, dlog_groups: int) -> None:
-        self._admin, self._groups = Admin(endpoints), dlog_groups
+        self._admin = Admin(endpoints)
+        self._groups = dlog_groups
         self._writer: LogWriter | None = None
         self._records = AcknowledgedRecords()
         self.layout: Layout | None = None
-        """The log that it has made."""
+        """The layout of the log that this target has made."""
 
     def lay_out(self, layout: Layout | None) -> None:
         """Make a log, unless it exists; with None, remove it. Raises `ClientError`."""
@@ -56,7 +57,8 @@ class RecordTarget:
         if layout is not None:
             # The first partition is always in the same group, so its sequencer stays when a knob turns.
             first_id = new_id() // self._groups * self._groups
-            self._admin.add(log := changes.divided(_spec_of(layout), layout.partitions, first_id))
+            log = changes.divided(_spec_of(layout), layout.partitions, first_id)
+            self._admin.add(log)
             self._admin.offsets(log)
             self._writer = LogWriter(self._admin.session.router, log, secrets.randbits(62))
             self.layout = layout
@@ -66,40 +68,47 @@ class RecordTarget:
         return self._admin.session.submit(lambda: self._append(key, value, timeout))
 
     async def _append(self, key: bytes, value: bytes, timeout_s: float) -> Outcome:
-        writer, answer = self._writer, LoopFuture[Outcome | ClientError]()
+        """Append a put as a record, and wait for its offset. Raises `ClientError`."""
+        writer = self._writer
+        answer = LoopFuture[Outcome | ClientError]()
         assert writer is not None
 
         def count(chunk: Chunk) -> None:
-            """The writer calls this in the order of the offsets."""
+            """Count the acknowledged record. The writer calls this in the order of the offsets."""
             ((_, place),) = chunk.outcomes
-            answer.set(place if isinstance(place, ClientError) else self._records.add(key, *place))
+            if isinstance(place, ClientError):
+                answer.set(place)
+            else:
+                partition, offset = place
+                answer.set(self._records.add(key, partition, offset))
 
         size = RECORD_OVERHEAD_BYTES + len(key) + len(value)
         deadline = monotonic_ns() + int(timeout_s * SECOND)
         writer.write(Chunk([Record(value, key)], [size], deadline, count))
-        if isinstance(outcome := await answer, ClientError):
+        outcome = await answer
+        if isinstance(outcome, ClientError):
             raise outcome
         return outcome
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """See `Target`."""
+        """Fetch the ends of the partitions, and return the keys with the records that the log still has."""
         log = self._own_log() if self._records.partitions else None
         ends = self._admin.checkpoint(log, [*self._records.partitions]) if log else {}
-        return self._records.read(keys, {number: x.released for number, x in ends.items()})
+        return self._records.read(keys, {number: end.released for number, end in ends.items()})
 
     def close(self) -> None:
         """See `Target`."""
         self._admin.close()
 
     def _own_log(self) -> LogSpec | None:
-        """Return the present version of the log that it has made; None if somebody has removed it."""
+        """Return the present version of the log that this target has made; None if somebody has removed it."""
         with contextlib.suppress(changes.NoSuchLogError):
             return self._admin.log(self._writer.log) if self._writer else None
         return None
 
 
 def _spec_of(layout: Layout) -> LogSpec:
-    how = {
+    replication = {
         "n": COPIES,
         "w": layout.write_quorum,
         "copysets": layout.copysets,
@@ -107,7 +116,7 @@ def _spec_of(layout: Layout) -> LogSpec:
     }
     return LogSpec(
         LOG,
-        replication=msgspec.convert(how, Replication),
+        replication=msgspec.convert(replication, Replication),
         sequencer_stores=not layout.coordinator,
         retain_bytes=RETAIN_BYTES // layout.partitions,
     )

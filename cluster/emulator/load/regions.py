@@ -25,17 +25,22 @@ Latencies = Mapping[Origin, LatencyHistogram]
 
 def region_of(key: bytes, regions: Sequence[str]) -> str:
     """Return where a key of the load is written and read. Empty: in the cluster's client region."""
-    return regions[int(key[len(PREFIX) :]) % len(regions)] if regions else ""
+    if not regions:
+        return ""
+    number = int(key[len(PREFIX) :])
+    return regions[number % len(regions)]
 
 
 class TimedRegions:
-    """An `Observer` that passes everything on to another."""
+    """An `Observer` that measures the latencies of each region, and passes every call on to another observer."""
 
     def __init__(
         self, observer: Observer, regions: Sequence[str], due_ns: Callable[[], int]
     ) -> None:
         """`due_ns` tells when the operation that is being submitted became due."""
-        self._observer, self._regions, self._due_ns = observer, regions, due_ns
+        self._observer = observer
+        self._regions = regions
+        self._due_ns = due_ns
         self._lock = threading.Lock()
         self._latencies = defaultdict[Origin, LatencyHistogram](LatencyHistogram)
 
@@ -59,13 +64,15 @@ class TimedRegions:
         return taken
 
 
-def region_load(region: str, parts: Iterable[Latencies], seconds: float) -> RegionLoad:
+def region_load(region: str, periods: Iterable[Latencies], seconds: float) -> RegionLoad:
     """Add up what one region has measured in `seconds`."""
-    writes, reads = LatencyHistogram(), LatencyHistogram()
-    for part in parts:
-        for origin, latencies in part.items():
+    writes = LatencyHistogram()
+    reads = LatencyHistogram()
+    for period in periods:
+        for origin, latencies in period.items():
             if origin.region == region:
-                (reads if origin.is_read else writes).merge(latencies)
+                total = reads if origin.is_read else writes
+                total.merge(latencies)
     return RegionLoad(
         region=region,
         writes_per_s=round(writes.count / seconds, 1),

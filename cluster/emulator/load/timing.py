@@ -26,11 +26,13 @@ class WriteTiming:
         self._ended_before: dict[int, tuple[int, int]] = {}
         self._forget_s = 0.0
         self._sent: dict[int, int] = {}
+        """When each request was sent (ns), by its id."""
         self._sent_before: dict[int, int] = {}
         self._turns: list[int] = []
+        """When the client's recent turns began (ns)."""
 
     def sending(self, request_ids: Iterable[int]) -> None:
-        """The client sends all requests for which it has room. Called in each of its turns."""
+        """Note a turn of the client, and the requests that it sends in that turn."""
         now = time.monotonic_ns()
         self._turns.append(now)
         for request_id in request_ids:
@@ -41,23 +43,32 @@ class WriteTiming:
         found = []
         for request_id, revision in writes:
             sent = self._sent.get(request_id) or self._sent_before.get(request_id, 0)
-            submitted, answered = self.ended.get(revision) or self._ended_before.get(
-                revision, (0, 0)
-            )
+            ended = self.ended.get(revision) or self._ended_before.get(revision, (0, 0))
+            submitted, answered = ended
             if 0 < submitted <= sent <= answered:
-                place = bisect_left(self._turns, submitted)
-                offered = (
-                    min(sent, self._turns[place]) if 0 < place < len(self._turns) else submitted
-                )
-                found.append(
-                    (request_id, revision, ClientTimes(submitted, offered, sent, answered))
-                )
+                times = ClientTimes(submitted, self._offered_ns(submitted, sent), sent, answered)
+                found.append((request_id, revision, times))
         self._forget()
         return found
 
+    def _offered_ns(self, submitted: int, sent: int) -> int:
+        """Return when the client could first have sent a write: in its first turn after the submission.
+
+        If the kept turns do not cover the submission, return the submission's own time.
+        """
+        turn = bisect_left(self._turns, submitted)
+        if 0 < turn < len(self._turns):
+            return min(sent, self._turns[turn])
+        return submitted
+
     def _forget(self) -> None:
-        if (now := time.monotonic()) >= self._forget_s:
-            self._ended_before, self.ended, self._forget_s = self.ended, {}, now + KEPT_S
+        """Bound the memory. Each table has two generations, and the older one is dropped as a whole."""
+        now = time.monotonic()
+        if now >= self._forget_s:
+            self._forget_s = now + KEPT_S
+            self._ended_before = self.ended
+            self.ended = {}
         if len(self._sent) >= SENDS_MAX:
-            self._sent_before, self._sent = self._sent, {}
+            self._sent_before = self._sent
+            self._sent = {}
         del self._turns[:-SENDS_MAX]

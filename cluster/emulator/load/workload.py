@@ -12,6 +12,7 @@ like a part or a round of another. When an input ends before the run does, `roun
 """
 
 import hashlib
+import math
 import os
 import random
 import struct
@@ -148,10 +149,11 @@ class _File:
 
 
 def _from_directory(directory: Path, name: str) -> Workload:
+    """Return a workload with the files below a directory. Raises `WorkloadError`."""
     files = tuple(_find(os.fsencode(directory)))
     if not files:
         raise WorkloadError(f"{directory}: contains no files; name a directory that has files")
-    items = sum(max(1, -(-file.size // CHUNK_BYTES)) for file in files)
+    items = sum(max(1, math.ceil(file.size / CHUNK_BYTES)) for file in files)
 
     def read(_round: int) -> Iterator[Item]:
         for file in files:
@@ -179,6 +181,7 @@ def _find(root: bytes) -> Iterator[_File]:
 
 
 def _read_file(file: _File) -> Iterator[Item]:
+    """Yield a file as one item, or as numbered chunks if it is larger than `CHUNK_BYTES`."""
     try:
         with open(file.path, "rb") as stream:
             if file.size <= CHUNK_BYTES:
@@ -203,6 +206,7 @@ def _read_exactly(stream: BinaryIO, size: int, path: bytes) -> bytes:
 
 
 def _from_lines(path: Path) -> Workload:
+    """Return a workload with the lines of a file, which is read once to count them. Raises `WorkloadError`."""
     size = path.stat().st_size
     if size == 0:
         raise WorkloadError(f"{path}: is empty; name a file with at least one line")
@@ -223,7 +227,9 @@ def _read_lines(path: bytes, name: bytes, size: int) -> Iterator[Item]:
     """Yield the lines of the first `size` bytes without newlines. Long lines come in pieces."""
     try:
         with open(path, "rb", buffering=_SCAN_BYTES) as stream:
-            line, part, left = 1, 0, size
+            line = 1
+            part = 0  # the number of the piece within a long line; 0: the line is whole
+            left = size
             while left:
                 piece = stream.readline(min(CHUNK_BYTES, left))
                 if not piece:
@@ -236,15 +242,18 @@ def _read_lines(path: bytes, name: bytes, size: int) -> Iterator[Item]:
                 if part or (not ended and left):
                     part += 1
                 suffix = b"#%06d" % part if part else b""
-                if value or part <= 1:  # not the newline alone after a full last piece
+                is_only_newline_of_long_line = part > 1 and not value
+                if not is_only_newline_of_long_line:
                     yield Item(name + b":%09d" % line + suffix, value)
                 if ended:
-                    line, part = line + 1, 0
+                    line += 1
+                    part = 0
     except OSError as error:
         raise _unreadable(path, error) from error
 
 
 def _checked_key(key: bytes, path: bytes) -> bytes:
+    """Return the key of a file. Raises `WorkloadError` if it leaves no room for the prefix and the suffixes."""
     bound = KEY_BYTES_MAX - len(OWN_PREFIX) - _SUFFIX_BYTES_MAX
     if len(key) > bound:
         raise WorkloadError(

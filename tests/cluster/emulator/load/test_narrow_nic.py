@@ -7,7 +7,7 @@ import pytest
 
 from cluster.emulator.built_in.load import load_target
 from cluster.emulator.load.audit import key_of
-from cluster.emulator.load.live import LiveLoad, Shape
+from cluster.emulator.load.live import LiveLoad, Shape, _Run
 from cluster.emulator.load.tally import LatencyHistogram
 from tests.support.dlog import launched
 
@@ -26,7 +26,7 @@ def test_a_batch_every_three_seconds_is_a_steady_rate(monkeypatch):
     )
     monkeypatch.setattr(LiveLoad, "_work", lambda _: None)
     load = LiveLoad(object())
-    load._running = SimpleNamespace(take_latencies=take_latencies), Shape(is_metered=True)
+    load._running = _Run(SimpleNamespace(take_latencies=take_latencies), Shape(is_metered=True))
     for _ in range(200):
         now.tenths += 1
         rates.append(load.take()[0].writes_per_s)
