@@ -35,7 +35,7 @@ from node.setting_rules import (
 )
 from node.system.channels import Channel, channel_endpoint
 from wal.compression import CODECS
-from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
+from wal.policy import RecoveryMode, SyncPolicy
 
 CONFIG_FORMAT: Final = 1
 NODES_MAX: Final = 15
@@ -254,7 +254,7 @@ class NodeSettings:
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
     """
-    recovery: Annotated[RecoveryMode, OneOf(RECOVERY_MODES)] = _setting(  # noqa: RUF009 - it returns a field
+    recovery: RecoveryMode = _setting(  # noqa: RUF009 - it returns a field
         "default", "What a node does at its start if its log has a torn tail."
     )
     seed: Annotated[int, Between(0, (1 << 64) - 1)] = 1

@@ -5,7 +5,7 @@ A dataclass declares them in the annotations of its fields:
     groups: Annotated[int, Between(1, GROUPS_MAX)] = 1
     slow: bool = False
 
-A plain `bool` or `str` needs no rule: its type is checked. `first_problem` applies all rules of an object.
+A plain `bool`, `str` or `Literal` needs no rule: its type is checked. `first_problem` applies all rules of an object.
 
 `msgspec.Meta` could state the ranges, but it checks only decoded documents, not direct calls, and its
 errors give no advice.
@@ -15,7 +15,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import Field, fields
 from functools import cache
-from typing import TYPE_CHECKING, Annotated, Any, Protocol, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Protocol, get_args, get_origin
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -151,6 +151,8 @@ def _rule_of(setting: Field[Any]) -> Rule | None:
     if get_origin(setting.type) is Annotated:
         rule: Rule = get_args(setting.type)[1]
         return rule
+    if get_origin(setting.type) is Literal:
+        return OneOf(get_args(setting.type))
     return _RULES_OF_PLAIN_TYPES.get(setting.type)
 
 
