@@ -12,8 +12,6 @@ class Outline(msgspec.Struct, frozen=True):
     """Some fields of `ClusterSpec`, decoded from the same JSON and with the same defaults."""
 
     cluster_id: str
-    format: int = 1
-    """The version of the data directory, which only the JSON has."""
     groups: int = 1
     slow: bool = False
     etcd: bool = False

@@ -428,13 +428,11 @@ def _writer(
     It asks only on a terminal, because scripts have always been able to change such a key by its name.
     """
     from cluster.client.api import for_one_write
-    from cluster.emulator.local import outline_of
     from node.kv.reserved import is_reserved
 
     if not is_reserved(key):
         with _client(cluster) as client:
-            # Nodes of an earlier release would store such a write, and skip it until their upgrade.
-            yield for_one_write(client) if outline_of(cluster).format >= 8 else client
+            yield for_one_write(client)
         return
     from cluster.operate.replaced import keep_value
 

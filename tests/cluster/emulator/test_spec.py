@@ -8,7 +8,7 @@ import pytest
 from cluster.common.exits import CommandError, Exit
 from cluster.common.files.outline import Outline
 from cluster.common.files.paths import SPEC_FILE
-from cluster.emulator.spec import SPEC_FORMAT, ClusterSpec, load_spec, prepare_data_dir
+from cluster.emulator.spec import ClusterSpec, load_spec, prepare_data_dir
 from wal.policy import SyncPolicy
 
 
@@ -43,8 +43,7 @@ def test_a_spec_survives_its_file_and_a_move_of_its_directory(tmp_path):
 def test_an_outline_agrees_with_its_spec(tmp_path, changes):
     whole = spec(tmp_path, **changes)
     outline = msgspec.json.decode(whole.to_json(), type=Outline)
-    assert outline.format == SPEC_FORMAT
-    for name in {*Outline.__struct_fields__, "services"} - {"format"}:
+    for name in {*Outline.__struct_fields__, "services"}:
         assert getattr(outline, name) == getattr(whole, name), name
     assert outline.has_default_kind == (whole.kind.name == "built_in")
 

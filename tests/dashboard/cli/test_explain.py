@@ -4,11 +4,9 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.client.types import IndefiniteError
 from cluster.common.exits import Exit
-from cluster.emulator import local
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.everyday.kv_explain import Explanation
@@ -51,15 +49,9 @@ def test_a_write_commits_after_two_syncs_and_is_where_the_steps_say(three):
             assert (last["segment"], last["byte"]) == (step["segment"], step["byte"])
 
 
-def test_a_put_is_one_entry_unless_the_nodes_are_of_an_earlier_release(three, monkeypatch):
-    def entries():
-        before = three.frame().node(three.frame().leader(0)).group(0).last
-        return next(x["index"] for x in steps_of("k", "v") if "index" in x) - before
-
-    assert entries() == 1
-    earlier = replace(local.outline_of(three), format=7)
-    monkeypatch.setattr(local, "outline_of", lambda _: earlier)
-    assert entries() >= 2
+def test_a_put_is_one_entry(three):
+    before = three.frame().node(three.frame().leader(0)).group(0).last
+    assert next(step["index"] for step in steps_of("k", "v") if "index" in step) == before + 1
 
 
 def test_a_node_that_is_down_is_missing_and_a_failed_write_has_its_steps(three):
