@@ -258,7 +258,7 @@ def _require_pinned_etcd() -> None:
 
 def _write_pages(stored: Mapping[str, Measurement]) -> None:
     for path, text in pages(stored).items():
-        write_output(path, OutputKind("a page", b"", mode=0o666), text)
+        write_output(path, OutputKind("update", mode=0o666), text)
         note(f"wrote {path.relative_to(ROOT)}")
 
 

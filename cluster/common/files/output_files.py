@@ -1,23 +1,22 @@
-"""Writes the output files of all commands, and destroys nothing but an earlier output of the same kind.
+"""Writes the output files of all commands, without destroying an existing file.
 
 `open_output` is the only writer. A command that works first calls `check_output` before that, to refuse early.
 
-Nothing in a CSV file says who wrote it. So such a file gets a mark in the last digits of its modification time, which
-an edit makes invalid. Without the mark, a file that looks like an output is kept under another name.
+Nothing in a file says reliably who wrote or edited it. So an existing file is kept as `FILE.~1~`, or under the next
+unused number, unless it is empty or equal to the new one. `OutputKind.if_exists` names the exceptions.
 """
 
 import contextlib
 import filecmp
 import glob
 import io
-import itertools
 import os
 import re
 import shutil
 import stat
 import sys
-import zlib
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO, override
 
@@ -26,25 +25,24 @@ from cluster.common.files.output_kinds import PRIVATE, OutputKind
 from wal.common.system.files import DESCRIPTORS, open_unnamed
 from wal.common.system.sync import sync, sync_path
 
-_HEAD_BYTES: Final = 4096
 _STEM_MAX: Final = 50
 """Characters of a name in that of its draft. At 4 bytes each, they fit into the 255 of a file name."""
-_MARK_PERIOD_NS: Final = 10_000_000
+_NAME_BYTES_MAX: Final = 255
 _LINKS_MAX: Final = 40
-_STANDARD: Final = {"/dev/stdout": 1, "/dev/stderr": 2}
+_STANDARD_DESCRIPTORS: Final = {"/dev/stdout": 1, "/dev/stderr": 2}
 
 type Tell = Callable[[str], object]
 
 
 def check_output(path: Path, kind: OutputKind, inputs: Iterable[Path] = ()) -> None:
     """Raise `CommandError` if `open_output` would refuse a path, or if it is one of the command's `inputs`."""
-    with _errors(path):
-        if kind.begins is None and os.path.lexists(path):
+    with _as_command_errors(path):
+        if kind.if_exists == "refuse" and os.path.lexists(path):
             raise UsageError(f"{path} already exists; remove it, or choose another name")
         if _is_stream(path, kind):
             return
         if path.exists():
-            _check_existing(path, kind, inputs)
+            _check_existing(path, inputs)
         directory = path.resolve().parent
         while kind.makes_directory and not directory.exists():
             directory = directory.parent
@@ -64,11 +62,11 @@ def open_output(
     where a replaced file is kept. Raises `CommandError`, also for an OSError of the block.
     """
     check_output(path, kind)
-    with _errors(path):
+    with _as_command_errors(path):
         if _is_stream(path, kind):
-            number = _descriptor_of(path)
+            descriptor = _descriptor_of(path)
             sys.stdout.flush()
-            with open(path if number is None else os.dup(number), "wb") as file:
+            with open(path if descriptor is None else os.dup(descriptor), "wb") as file:
                 yield file
             return
         target = path.resolve()
@@ -78,8 +76,11 @@ def open_output(
             if not grows:
                 yield file
                 check_output(path, kind)  # a file may have appeared meanwhile
-            if kept := _install(file, draft, target, kind):
-                tell(f"the earlier {path} is kept as {kept.name}")
+            if backup := _install(file, draft, target, kind):
+                # The target of a link, and so its backup, may be in another directory.
+                tell(
+                    f"the earlier {path} is kept as {backup if path.is_symlink() else backup.name}"
+                )
             if grows:
                 yield file
 
@@ -88,10 +89,36 @@ def write_output(
     path: Path, kind: OutputKind, content: str | bytes, *, tell: Tell = lambda _: None
 ) -> None:
     """Write all of a file with `open_output`."""
+    if isinstance(content, str):
+        content = content.encode(errors="backslashreplace")
     with open_output(path, kind, tell=tell) as file:
-        file.write(
-            content.encode(errors="backslashreplace") if isinstance(content, str) else content
-        )
+        file.write(content)
+
+
+class RewrittenOutput:
+    """A file that one command writes again and again, such as a JUnit report after each run.
+
+    The command's own earlier versions get no backup. Any other content does, also an edit between two writes.
+    """
+
+    def __init__(self, path: Path, kind: OutputKind, tell: Tell) -> None:
+        self._path = path
+        self._kind = kind
+        self._tell = tell
+        self._last_content: bytes | None = None
+
+    def write(self, content: bytes) -> None:
+        """Replace the whole file. Raises `CommandError`."""
+        kind = replace(self._kind, if_exists="update") if self._is_unchanged() else self._kind
+        write_output(self._path, kind, content, tell=self._tell)
+        self._last_content = content
+
+    def _is_unchanged(self) -> bool:
+        """Tell whether the file still has the content of the last `write`."""
+        with _as_command_errors(self._path):
+            if self._last_content is None or _is_stream(self._path, self._kind):
+                return False
+            return self._path.is_file() and self._path.read_bytes() == self._last_content
 
 
 def text_of(file: BinaryIO) -> TextIO:
@@ -116,15 +143,19 @@ def remove_leftovers(path: Path) -> None:
     import psutil
 
     prefix = f".{path.name[:_STEM_MAX]}."
-    for left in path.parent.glob(f"{glob.escape(prefix)}*.tmp"):
-        pid = left.name.removeprefix(prefix).removesuffix(".tmp")
+    for leftover in path.parent.glob(f"{glob.escape(prefix)}*.tmp"):
+        pid = leftover.name.removeprefix(prefix).removesuffix(".tmp")
         with contextlib.suppress(ValueError, OverflowError, OSError):  # it is somebody else's
             if not psutil.pid_exists(int(pid)):
-                (shutil.rmtree if left.is_dir() else os.unlink)(left)
+                if leftover.is_dir():
+                    shutil.rmtree(leftover)
+                else:
+                    leftover.unlink()
 
 
 @contextlib.contextmanager
-def _errors(path: Path) -> Iterator[None]:
+def _as_command_errors(path: Path) -> Iterator[None]:
+    """Turn an OSError of the block into a `CommandError` that names the output."""
     try:
         yield
     except OSError as error:
@@ -142,30 +173,25 @@ def _descriptor_of(path: Path) -> int | None:
         name = os.path.abspath(path)
         if found := re.fullmatch(r"/(?:dev|proc/self)/fd/(\d{1,9})", name):
             return int(found[1])
-        if name in _STANDARD or not path.is_symlink():
-            return _STANDARD.get(name)
+        if name in _STANDARD_DESCRIPTORS or not path.is_symlink():
+            return _STANDARD_DESCRIPTORS.get(name)
         path = path.parent / path.readlink()
     return None
 
 
 def _is_stream(path: Path, kind: OutputKind) -> bool:
-    if kind.begins is None:
+    """Tell whether a path is written directly: an open descriptor, a pipe or a device."""
+    if kind.if_exists == "refuse":
         return False
     return _descriptor_of(path) is not None or path.is_fifo() or path.is_char_device()
 
 
-def _check_existing(path: Path, kind: OutputKind, inputs: Iterable[Path]) -> None:
+def _check_existing(path: Path, inputs: Iterable[Path]) -> None:
+    """Raise `CommandError` unless an existing path is a writable file that the command does not read."""
     if not path.is_file():
         raise UsageError(f"{path} is not a file; give the name of a file")
-    if any(one.exists() and one.samefile(path) for one in inputs):
+    if any(source.exists() and source.samefile(path) for source in inputs):
         raise UsageError(f"{path} is an input of this command; choose another name for the output")
-    with path.open("rb") as file:
-        head = file.read(_HEAD_BYTES)
-    if head and not _is_marked(path, kind) and not re.match(kind.begins or b"", head, re.DOTALL):
-        raise UsageError(
-            f"{path} already exists, and is not {kind.name} that raftdeck wrote;"
-            " remove it, or choose another name"
-        )
     if not os.access(path, os.W_OK):
         raise UnfitEnvironmentError(f"{path}: cannot be written: it is read-only")
 
@@ -183,13 +209,13 @@ def _draft(target: Path, kind: OutputKind) -> Iterator[tuple[BinaryIO, Path]]:
         name = draft if unnamed is None else DESCRIPTORS / str(unnamed)
         with open(name, "xb", opener=opener) as file:
             if target.exists():
-                _inherit(file.fileno(), target.stat())
+                _copy_permissions(file.fileno(), target.stat())
             yield file, draft
     finally:
         draft.unlink(missing_ok=True)
 
 
-def _inherit(descriptor: int, old: os.stat_result) -> None:
+def _copy_permissions(descriptor: int, old: os.stat_result) -> None:
     """Give a file the mode and the owners of another. A different group gets no access."""
     mode = stat.S_IMODE(old.st_mode)
     for owner in (-1, old.st_uid):
@@ -201,46 +227,52 @@ def _inherit(descriptor: int, old: os.stat_result) -> None:
 
 
 def _install(file: BinaryIO, draft: Path, target: Path, kind: OutputKind) -> Path | None:
-    """Give a draft its name, durably. Return where the replaced file is kept."""
+    """Rename a draft to its target, durably. Return the backup of the replaced file, if it needed one."""
     file.flush()
-    if kind.keeps == "unmarked":
-        now_ns = os.fstat(file.fileno()).st_mtime_ns
-        marked_ns = now_ns - (now_ns - _mark_ns(kind, file.tell())) % _MARK_PERIOD_NS
-        with contextlib.suppress(OSError):  # without a mark, the next run keeps this file
-            os.utime(file.fileno(), ns=(now_ns, marked_ns))
     sync(file.fileno())
     if not draft.exists():  # only with a directory descriptor does Python follow the link in /proc
         os.link(file.name, draft, src_dir_fd=file.fileno(), follow_symlinks=True)
-    kept = _keep(target) if _must_keep(target, draft, kind) else None
+    backup = None
+    if kind.if_exists != "update" and _would_lose_content(target, draft):
+        backup = _back_up(target)
     draft.replace(target)
     with contextlib.suppress(PermissionError):  # a directory that cannot be read cannot be synced
         sync_path(target.parent)
-    return kept
+    return backup
 
 
-def _must_keep(target: Path, draft: Path, kind: OutputKind) -> bool:
-    if kind.keeps == "none" or not target.exists() or not target.stat().st_size:
+def _would_lose_content(target: Path, draft: Path) -> bool:
+    """Tell whether the target exists, is not empty, and differs from the draft."""
+    if not target.exists() or target.stat().st_size == 0:
         return False
-    return not _is_marked(target, kind) and not filecmp.cmp(target, draft, shallow=False)
+    filecmp.clear_cache()  # the cache trusts modification times, which two quick writes can share
+    return not filecmp.cmp(target, draft, shallow=False)
 
 
-def _keep(target: Path) -> Path:
-    """Give a file a second name, as `cp --backup=numbered` chooses it."""
-    names = (target.with_name(f"{target.name}.~{number}~") for number in itertools.count(1))
-    kept = next(name for name in names if not os.path.lexists(name))
-    try:
-        kept.hardlink_to(target)
-    except OSError:  # not every file system has hard links
-        target.rename(kept)
-    return kept
+def _back_up(target: Path) -> Path:
+    """Give a file the first unused backup name, and return that name.
+
+    With a hard link, the file also stays under its own name until the new one replaces it.
+    """
+    number = 1
+    while True:
+        backup = _backup_name(target, number)
+        number += 1
+        if os.path.lexists(backup):
+            continue
+        try:
+            backup.hardlink_to(target)
+        except FileExistsError:  # another command has just taken this name
+            continue
+        except OSError:  # not every file system has hard links
+            target.rename(backup)
+        return backup
 
 
-def _mark_ns(kind: OutputKind, size: int) -> int:
-    """An odd multiple of 100 ns, which NTFS can store, and which no coarser timestamp has by chance."""
-    return (zlib.crc32(f"{kind.name} {size}".encode()) * 200 + 100) % _MARK_PERIOD_NS
-
-
-def _is_marked(path: Path, kind: OutputKind) -> bool:
-    status = path.stat()
-    is_equal = status.st_mtime_ns % _MARK_PERIOD_NS == _mark_ns(kind, status.st_size)
-    return kind.keeps == "unmarked" and is_equal
+def _backup_name(target: Path, number: int) -> Path:
+    """Return `FILE.~N~`, as `cp --backup=numbered` does. FILE is shortened if the name would be too long."""
+    stem = target.name
+    suffix = f".~{number}~"
+    while len(os.fsencode(stem + suffix)) > _NAME_BYTES_MAX:
+        stem = stem[:-1]
+    return target.with_name(stem + suffix)

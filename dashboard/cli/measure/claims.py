@@ -105,7 +105,7 @@ def claims_command(
         show(claims_page.as_text(shown, width))
     if markdown:
         page = claims_page.as_markdown(claims.findings(all_claims, stored, {}))
-        write_output(markdown, CLAIMS_PAGE, page)
+        write_output(markdown, CLAIMS_PAGE, page, tell=note)
     is_complete = all(
         finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in findings
     )

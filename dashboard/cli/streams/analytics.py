@@ -18,7 +18,7 @@ from cluster.client.dlog.errors import LogError, UnknownTableError
 from cluster.client.types import ClientError
 from cluster.common.exits import CommandError, Exit
 from cluster.common.files.output_files import check_output, open_output, remove_leftovers
-from cluster.common.files.output_kinds import OutputKind, query_result
+from cluster.common.files.output_kinds import QUERY_RESULT, OutputKind
 from cluster.common.text.plain import as_text, printable
 from cluster.emulator.spec import require_extra
 from cluster.emulator.status.tables import aligned
@@ -105,7 +105,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
-    kind = query_result(form)
+    kind = QUERY_RESULT
     form = RAW_CSV if form == "csv" and options["raw"] else form
     for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
         if signal.getsignal(number) is not signal.SIG_IGN:

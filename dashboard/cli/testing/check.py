@@ -9,7 +9,7 @@ import click
 
 from cluster.common.exits import CommandError, Exit
 from cluster.common.files.output_files import check_output, open_output, text_of, write_output
-from cluster.common.files.output_kinds import HISTORY_EXPORTS, REPORT, OutputKind
+from cluster.common.files.output_kinds import HISTORY, REPORT, OutputKind
 from cluster.common.text.plain import printable
 from cluster.testing.chaos.workloads.catalog import is_file
 from dashboard.cli.common.commands import verb
@@ -128,7 +128,7 @@ def check(
     html: Path | None,
     export: tuple[tuple[str, Path], ...],
     as_json: bool,
-    **chosen: Any,
+    **options: Any,
 ) -> int:
     """Check the history of requests in FILE: pass, fail or unknown. `-` is standard input.
 
@@ -145,60 +145,66 @@ def check(
     from cluster.testing.check.budget import Budget
     from cluster.testing.check.judge import NO_READS
 
-    budget = Budget(chosen["timeout"], chosen["memory"])
+    budget = Budget(options["timeout"], options["memory"])
     if model is None and str(file) != "-" and not file.exists():
         file = _data_dir_of(str(file)) or file
-    outputs = [(path, HISTORY_EXPORTS[kind]) for kind, path in export]
-    inputs = [Path("/dev/stdin") if str(file) == "-" else file]
-    _check_outputs([*outputs, (html, REPORT)] if html else outputs, inputs)
+    outputs = [(path, HISTORY) for _, path in export]
+    if html is not None:
+        outputs.append((html, REPORT))
+    _check_outputs(outputs, inputs=[Path("/dev/stdin") if str(file) == "-" else file])
     if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
         return _check_run(file, budget, html, as_json=as_json)
     if file.is_dir():
         return _check_logs(file, budget, html, as_json=as_json)
     document, history, judgement = _check_history(
-        file, model, format_, chosen, export, budget=budget
+        file, model, format_, options, export, budget=budget
     )
     if html is not None:
         document["html"] = _draw(html, file.name, history, judgement, budget)
     if as_json:
         print_json(document)
     else:
-        _tell(document)
+        _print_verdict(document)
     for warning in document["warnings"]:
         note(f"note: {printable(warning)}")
-    if export and {x["reason"] for x in document["checks"] if x["verdict"] != "pass"} == {NO_READS}:
+    problems = {found["reason"] for found in document["checks"] if found["verdict"] != "pass"}
+    if export and problems == {NO_READS}:
         return Exit.HELD
     return int(judgement.verdict.exit_code)
 
 
 def _check_outputs(outputs: list[tuple[Path, OutputKind]], inputs: list[Path]) -> None:
-    places = [path.resolve() for path, _ in outputs]
+    """Raise `CommandError` if an output cannot be written, or if two outputs name the same file."""
+    targets = [path.resolve() for path, _ in outputs]
     for path, kind in outputs:
         check_output(path, kind, inputs)
-        if places.count(path.resolve()) > 1 and (path.is_file() or not path.exists()):
+        is_stream = path.exists() and not path.is_file()
+        if targets.count(path.resolve()) > 1 and not is_stream:
             raise CommandError(Exit.USAGE, f"{path} is given for two outputs; choose another name")
 
 
 def _data_dir_of(name: str) -> Path | None:
+    """Return the data directory of the cluster with this name, if there is one."""
     from cluster.common.files.known import known_clusters
     from cluster.operate.stored import find_stored
 
     return find_stored(name).data_dir if name in dict(known_clusters()) else None
 
 
-def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Rules:
+def _rules(options: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Rules:
+    """Return the checker's settings. An option takes precedence over the header of the history."""
     from cluster.testing.check.data_types.cycles import Consistency
     from cluster.testing.check.judge import Rules
     from cluster.testing.check.linearizable.methods import Method
 
-    level = chosen["consistency"] or header.get("consistency", Consistency.STRICT.value)
+    level = options["consistency"] or header.get("consistency", Consistency.STRICT.value)
     if level not in LEVELS:
         raise CommandError(
             Exit.USAGE,
             f"the history's level {level!r} is unknown; add --consistency {'|'.join(LEVELS)}",
         )
     return Rules(
-        budget, Method(chosen["by"]), Consistency(level), chosen["total"], needs_reads=True
+        budget, Method(options["by"]), Consistency(level), options["total"], needs_reads=True
     )
 
 
@@ -206,12 +212,15 @@ def _check_history(
     file: Path,
     model: str | None,
     format_: str | None,
-    chosen: dict[str, Any],
+    options: dict[str, Any],
     export: tuple[tuple[str, Path], ...],
     *,
     budget: Budget,
 ) -> tuple[dict[str, Any], History, Judgement]:
-    """Read, export and judge, all within the budget."""
+    """Read a history, export it and check it, all within the budget.
+
+    Return the JSON document, the history and the checker's result. If the budget runs out, the verdict is unknown.
+    """
     from cluster.testing.check.budget import OutOfBudgetError
     from cluster.testing.check.history import History, HistoryError
     from cluster.testing.check.judge import judge, undecided
@@ -225,7 +234,8 @@ def _check_history(
         "checks": [],
         "warnings": [],
     }
-    history, read_s = History(), None
+    history = History()
+    read_s = None
     budget.doing = lambda: f"opening {file}"
     try:
         with budget.enforced():
@@ -234,7 +244,7 @@ def _check_history(
             read_s = round(budget.elapsed, 3)
             document["operations"] = _counts(history)
             document["warnings"] = history.warnings
-            level = chosen["consistency"] or header.get("consistency")
+            level = options["consistency"] or header.get("consistency")
             for kind, path in export:
                 _export(history, kind, path, model, budget, level=level)
             budget.doing = lambda: f"checking {len(history.operations):,} operations"
@@ -243,7 +253,7 @@ def _check_history(
 
                 judgement = judge_by_file(history, model, budget)
             else:
-                judgement = judge(history, model, _rules(chosen, budget, header))
+                judgement = judge(history, model, _rules(options, budget, header))
     except OutOfBudgetError as error:
         judgement = undecided(str(error))
     except HistoryError as error:
@@ -257,23 +267,26 @@ def _check_history(
 def _read(
     file: Path, model: str | None, format_: str | None, budget: Budget
 ) -> tuple[History, str, dict[str, Any]]:
-    """Read a history from a file, a pipe or standard input; without a model, it says its own."""
+    """Read a history from a file, a pipe or standard input. Return it with its model and its header.
+
+    Without `model`, the first line of the history must name one.
+    """
     from cluster.testing.check.formats.detect import Format, read_history
     from cluster.testing.check.formats.read_json import header_of, model_of
 
-    chosen = None if format_ is None else Format(format_)
+    file_format = None if format_ is None else Format(format_)
 
     def read(stream: BufferedReader) -> tuple[History, str, dict[str, Any]]:
         header = header_of(stream.peek())
-        named = model or model_of(stream.peek())
-        if model is None and is_file(named):  # a history must not make raftdeck run a file
-            text = f"a workload of your own wrote this history; to run it, add --model {named}"
+        model_name = model or model_of(stream.peek())
+        if model is None and is_file(model_name):  # a history must not make raftdeck run a file
+            text = f"a workload of your own wrote this history; to run it, add --model {model_name}"
             raise CommandError(Exit.USAGE, printable(text))
-        if named is None or (model is None and named not in MODELS):
+        if model_name is None or (model is None and model_name not in MODELS):
             raise CommandError(
                 Exit.USAGE, f"the data type is unknown; add --model {'|'.join(MODELS)}"
             )
-        return read_history(stream, chosen, budget), named, header
+        return read_history(stream, file_format, budget), model_name, header
 
     try:
         if str(file) == "-":
@@ -291,6 +304,7 @@ def _read(
 
 
 def _counts(history: History) -> dict[str, int]:
+    """Count the operations of a history by their outcome."""
     from cluster.testing.check.history import Status
 
     return {
@@ -302,7 +316,7 @@ def _counts(history: History) -> dict[str, int]:
 
 
 def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
-    """Judge a run of `raftdeck test` again. Its own files do not change."""
+    """Check a run of `raftdeck test` again, without changing its files. Return the exit code."""
     from cluster.testing.chaos.report.files import page
     from cluster.testing.chaos.report.result import judge_directory
     from cluster.testing.check.budget import OutOfBudgetError
@@ -311,7 +325,7 @@ def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: b
         with budget.enforced():
             result = judge_directory(directory, budget)
         if html is not None:
-            write_output(html, REPORT, page(result))
+            write_output(html, REPORT, page(result), tell=note)
     except OutOfBudgetError as error:
         raise CommandError(Exit.UNKNOWN, f"unknown: {error}") from None
     except OSError as error:
@@ -320,12 +334,12 @@ def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: b
         print_json(result.document())
     else:
         click.echo(f"{result.verdict}  {directory}")
-        _tell_checks(result.document())
+        _print_checks(result.document())
     return int(result.verdict.exit_code)
 
 
 def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
-    """Judge the logs in a data directory."""
+    """Check the logs and stores in a data directory, and print the result. Return the exit code."""
     from cluster.operate.stores import check_stores, runs_without_syncs
     from cluster.testing.check.budget import OutOfBudgetError
     from cluster.testing.check.finding import Judgement, Verdict, worst
@@ -362,8 +376,8 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
         print_json(document)
     else:
         click.echo(f"{verdict.value}  {directory}")
-        _tell_checks(document)
-        if failed := [x.judge for x in findings if x.verdict is Verdict.FAIL]:
+        _print_checks(document)
+        if failed := [finding.judge for finding in findings if finding.verdict is Verdict.FAIL]:
             note(f"failed: {', '.join(failed)}")
     for warning in warnings:
         note(f"note: {warning}")
@@ -373,11 +387,11 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
 def _export(
     history: History, kind: str, path: Path, model: str, budget: Budget, *, level: str | None
 ) -> None:
-    """Write a history whole, or not at all."""
+    """Write a history in another format. After an error, no partial file remains."""
     from cluster.testing.check.formats.exports import export_history
 
     budget.doing = lambda: f"writing {path}"
-    with open_output(path, HISTORY_EXPORTS[kind], tell=note) as file:
+    with open_output(path, HISTORY, tell=note) as file:
         count = export_history(history, kind, text_of(file), model, consistency=level)
     note(f"{count:,} lines: {path}")
 
@@ -385,7 +399,10 @@ def _export(
 def _draw(
     path: Path, name: str, history: History, judgement: Judgement, budget: Budget
 ) -> str | None:
-    """Draw the failure. The verdict stands even if no time or memory is left for the picture."""
+    """Write an HTML page that shows the failure, and return its path; None if no page was written.
+
+    The verdict stands even if no time or memory is left for the page.
+    """
     from cluster.testing.check.budget import OutOfBudgetError
     from cluster.testing.check.finding import Verdict
     from cluster.testing.check.report.page import history_page
@@ -400,12 +417,12 @@ def _draw(
     except OutOfBudgetError as error:
         note(f"no picture: {error}")
         return None
-    write_output(path, REPORT, page)
+    write_output(path, REPORT, page, tell=note)
     note(f"drawn: {path}")
     return str(path)
 
 
-def _tell(document: dict[str, Any]) -> None:
+def _print_verdict(document: dict[str, Any]) -> None:
     """Print the verdict for a person."""
     counts = document["operations"]
     model = f"  ({document['model']})" if document["model"] else ""
@@ -415,10 +432,11 @@ def _tell(document: dict[str, Any]) -> None:
             f"  {counts['all']:,} operations: {counts['ok']:,} ok, {counts['failed']:,} failed,"
             f" {counts['unknown']:,} of unknown outcome; {document['seconds']['all']:.2f} s"
         )
-    _tell_checks(document)
+    _print_checks(document)
 
 
-def _tell_checks(document: dict[str, Any]) -> None:
+def _print_checks(document: dict[str, Any]) -> None:
+    """Print what was tested, and the result of each check."""
     for line in document.get("statement", ()):
         click.echo(fitted(f"  {printable(line)}"))
     for found in document["checks"]:

@@ -1,6 +1,5 @@
 """`raftdeck load`: writes and reads for a while, and reports rate and latency."""
 
-import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -19,6 +18,7 @@ from dashboard.cli.common.options import cluster_option, json_option, mode_optio
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
+    from cluster.client.api import Client
     from cluster.client.types import ReadMode
     from cluster.emulator.load.plan import LoadPlan
     from cluster.emulator.load.run import Load, LoadReport
@@ -131,31 +131,24 @@ def load(
     Writes that wait for an answer hold about 256 MiB at most, and 16 MiB with --rate.
     """
     from cluster.emulator.load.plan import OUTSTANDING_MAX, LoadPlan
-    from cluster.emulator.load.run import Interrupted, Load
     from cluster.emulator.load.workload import OWN_PREFIX
 
     is_adaptive = outstanding is None and rate is not None
     if outstanding is None:
         outstanding = 64 if rate is None else OUTSTANDING_MAX
-    if bulk > outstanding:
-        raise CommandError(
-            Exit.USAGE,
-            f"--bulk {bulk} is more than --outstanding {outstanding}; raise --outstanding",
-        )
-    if history is not None:
-        check_output(history, HISTORY, [source] if source else [])
-    found = attach(cluster)
-    if found.spec.server and found.spec.etcd:
-        raise CommandError(
-            Exit.USAGE, "load does not run on a real server; for etcd, use: raftdeck tune --load on"
-        )
+    if reads is None:
+        reads = 0 if history is None else 50
+    if seconds is None and ops is None:
+        seconds = 10.0
+    _check_options(bulk, outstanding, history, source)
+    target = _attach_own_nodes(cluster)
     workload = _workload(source, keys, value_bytes)
-    with _recorded(history) as record, found.client() as client:
+    with _recorded(history) as recorder, target.client() as client:
         plan = LoadPlan(
-            workload.below(OWN_PREFIX if record is None else record.prefix),
+            workload.below(OWN_PREFIX if recorder is None else recorder.prefix),
             outstanding,
-            (0 if history is None else 50) if reads is None else reads,
-            seconds if seconds is not None or ops is not None else 10.0,
+            reads,
+            seconds,
             ops,
             timeout,
             bulk=bulk,
@@ -163,29 +156,63 @@ def load(
             mode=mode,
             is_adaptive=is_adaptive,
         )
-        run = Load(client, plan, record)
-        try:
-            report = run.run(partial(_tick, run, plan, record))
-        except Interrupted as end:
-            _print(end.report, found, as_json=as_json)
-            raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
-        _print(report, found, as_json=as_json)
+        report = _run_and_print(target, client, plan, recorder, as_json=as_json)
     if not report.acked:
+        reason = why_no_quorum(target, report.last_error or "no answer")
+        raise CommandError(Exit.NO_QUORUM, f"nothing was acknowledged: {reason}")
+
+
+def _check_options(bulk: int, outstanding: int, history: Path | None, source: Path | None) -> None:
+    """Raise `CommandError` if a bulk cannot be sent, or the history cannot be written."""
+    if bulk > outstanding:
         raise CommandError(
-            Exit.NO_QUORUM,
-            f"nothing was acknowledged: {why_no_quorum(found, report.last_error or 'no answer')}",
+            Exit.USAGE,
+            f"--bulk {bulk} is more than --outstanding {outstanding}; raise --outstanding",
         )
+    if history is not None:
+        check_output(history, HISTORY, [source] if source else [])
+
+
+def _attach_own_nodes(name: str | None) -> LocalCluster:
+    """Connect to a cluster. Raises `CommandError` if its nodes are the real etcd."""
+    cluster = attach(name)
+    if cluster.spec.server and cluster.spec.etcd:
+        raise CommandError(
+            Exit.USAGE, "load does not run on a real server; for etcd, use: raftdeck tune --load on"
+        )
+    return cluster
+
+
+def _run_and_print(
+    cluster: LocalCluster,
+    client: Client,
+    plan: LoadPlan,
+    history: LoadHistory | None,
+    *,
+    as_json: bool,
+) -> LoadReport:
+    """Run the load, and print its report. After Ctrl-C, print the report so far and end the command."""
+    from cluster.emulator.load.run import Interrupted, Load
+
+    running = Load(client, plan, history)
+    try:
+        report = running.run(partial(_tick, running, plan, history))
+    except Interrupted as interruption:
+        _print(interruption.report, cluster, as_json=as_json)
+        raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
+    _print(report, cluster, as_json=as_json)
+    return report
 
 
 @contextmanager
 def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
-    """Open the history's file; close it whatever happens, and say where it is."""
+    """Yield the recorder for `--history`, or None without it. The file is flushed however the load ends."""
     from cluster.testing.load.history import LoadHistory
 
     if path is None:
         yield None
         return
-    with open_output(path, HISTORY, grows=True) as file:
+    with open_output(path, HISTORY, grows=True, tell=note) as file:
         history = LoadHistory(text_of(file))
         try:
             yield history
@@ -197,6 +224,7 @@ def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
 
 
 def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
+    """Return the keys and values to write: those of `--input`, or generated ones."""
     from cluster.emulator.load.workload import WorkloadError, read_input, synthetic
 
     try:
@@ -205,19 +233,22 @@ def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
         raise CommandError(Exit.USAGE, str(error)) from None
 
 
-def _tick(run: Load, plan: LoadPlan, record: LoadHistory | None, seconds: float) -> None:
+def _tick(run: Load, plan: LoadPlan, history: LoadHistory | None, seconds: float) -> None:
     """Save the history and show the progress, ten times a second. A history that cannot be written ends the load."""
-    if record is not None:
-        record.flush()
-        if record.failure is not None:
+    if history is not None:
+        history.flush()
+        if history.failure is not None:
             run.stop()
     rate = run.acked / seconds if seconds > 0 else 0
-    share = max(seconds / (plan.seconds or math.inf), run.acked / (plan.operations or math.inf))
-    progress.step(f"{run.acked:,} acked, {rate:,.0f} ops/s", share)
+    share_of_time = seconds / plan.seconds if plan.seconds else 0.0
+    share_of_operations = run.acked / plan.operations if plan.operations else 0.0
+    progress.step(
+        f"{run.acked:,} acked, {rate:,.0f} ops/s", max(share_of_time, share_of_operations)
+    )
 
 
 def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
-    """Say on which hardware the load ran, and what limited its last seconds; nothing on the host's own."""
+    """Describe the emulated hardware and its bottleneck during the last seconds; empty without emulation."""
     try:
         frame = cluster.frame()
     except CommandError:  # the cluster has gone down, and the figures are still worth printing
@@ -236,6 +267,7 @@ def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
 
 
 def _unsent_line(report: LoadReport) -> str:
+    """Explain why some operations of `--rate` were never sent."""
     from cluster.emulator.load.plan import OUTSTANDING_MAX
 
     line = f"{report.unsent:,} more were not sent: --rate is above what this run could reach"
@@ -245,14 +277,15 @@ def _unsent_line(report: LoadReport) -> str:
 
 
 def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: bool) -> None:
+    """Print throughput and latency on stdout, and the details on stderr."""
     from dashboard.presenter.text import byte_rate
 
     emulated = _emulation(cluster, report) if cluster else {}
     if as_json:
         print_json(report.encode() | ({"emulated": emulated} if emulated else {}))
         return
-    mb = report.mb_per_s
-    rate = f"{mb:,.2f} MB/s" if mb >= 1 else byte_rate(mb * 1e6)
+    mb_per_s = report.mb_per_s
+    rate = f"{mb_per_s:,.2f} MB/s" if mb_per_s >= 1 else byte_rate(mb_per_s * 1e6)
     click.echo(
         f"{report.ops_per_s:,.0f} ops/s, {rate} acknowledged{' (emulated)' if emulated else ''}"
     )

@@ -1,4 +1,4 @@
-"""An output replaces only an earlier one of its kind, in one step, and is private if it can hold values."""
+"""An output appears in one step, keeps an existing file as a backup, and is private if it can hold values."""
 
 import os
 import stat
@@ -9,12 +9,13 @@ import pytest
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.files import output_files
 from cluster.common.files import output_kinds as kinds
-from cluster.common.files.output_files import open_output, write_output
+from cluster.common.files.output_files import RewrittenOutput, open_output, write_output
 from cluster.testing.chaos.evidence.record import new_directory
 from cluster.testing.chaos.report.files import junit
 from dashboard.cli.main import main
+from dashboard.cli.testing.check import EXPORTS
 
-CSV = kinds.query_result("csv")
+CSV = kinds.QUERY_RESULT
 STALE = """{:process 0, :type :invoke, :f :write, :value 1}
 {:process 0, :type :ok, :f :write, :value 1}
 {:process 1, :type :invoke, :f :read, :value nil}
@@ -54,7 +55,7 @@ def test_a_replaced_file_keeps_its_mode_and_its_link():
     (link := Path("link")).symlink_to("real")
     for text in ('"one"', '"two"'):
         write_output(link, CSV, text)
-    assert files() == {"real": '"two"', "link": '"two"'}
+    assert files() == {"real": '"two"', "link": '"two"', "real.~1~": '"one"'}
     assert (mode("real"), link.is_symlink()) == (0o640, True)
 
 
@@ -71,18 +72,51 @@ def test_a_failure_leaves_the_earlier_output():
     assert files() == {"out": '"one"'}
 
 
-def test_an_edited_result_is_kept():
-    write_output(path := Path("out"), CSV, '"one"')
-    path.write_text('"mine"')
+def test_each_replaced_file_gets_the_next_unused_backup_name():
+    (path := Path("out")).write_text("mine")
+    Path("out.~2~").write_text("other")
     told = []
-    write_output(path, CSV, '"two"', tell=told.append)
-    assert files() == {"out": '"two"', "out.~1~": '"mine"'}
-    assert told == ["the earlier out is kept as out.~1~"]
+    for text in ("one", "two", "two"):
+        write_output(path, CSV, text, tell=told.append)
+    assert files() == {"out": "two", "out.~1~": "mine", "out.~2~": "other", "out.~3~": "one"}
+    assert told == [f"the earlier out is kept as out.~{number}~" for number in (1, 3)]
 
 
-@pytest.mark.parametrize("kind", [CSV, kinds.HISTORY, kinds.JUNIT, kinds.REPORT, kinds.BACKUP])
-def test_a_file_that_appears_during_the_work_is_not_replaced(kind):
-    with pytest.raises(UsageError, match="already exists"), open_output(Path("out"), kind):
+def test_a_file_with_the_longest_name_gets_a_backup():
+    for text in ("one", "two"):
+        write_output(Path("n" * 255), CSV, text)
+    assert files() == {"n" * 255: "two", "n" * 251 + ".~1~": "one"}
+
+
+def test_a_backup_needs_no_hard_links(monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    monkeypatch.setattr(Path, "hardlink_to", refuse)
+    for text in ("one", "two"):
+        write_output(Path("out"), CSV, text)
+    assert files() == {"out": "two", "out.~1~": "one"}
+
+
+def test_a_rewritten_output_keeps_everything_but_its_own_versions():
+    (path := Path("out")).write_text("mine")
+    output = RewrittenOutput(path, kinds.JUNIT, print)
+    output.write(b"one")
+    output.write(b"two")
+    path.write_text("edited")
+    output.write(b"three")
+    assert files() == {"out": "three", "out.~1~": "mine", "out.~2~": "edited"}
+
+
+@pytest.mark.parametrize("kind", [CSV, kinds.HISTORY, kinds.JUNIT, kinds.REPORT])
+def test_a_file_that_appears_during_the_work_is_kept(kind):
+    with open_output(Path("out"), kind):
+        Path("out").write_text("mine")
+    assert files() == {"out": "", "out.~1~": "mine"}
+
+
+def test_a_snapshot_refuses_a_file_that_appears_during_the_work():
+    with pytest.raises(UsageError, match="already exists"), open_output(Path("out"), kinds.BACKUP):
         Path("out").write_text("mine")
     assert files() == {"out": "mine"}
 
@@ -116,14 +150,9 @@ def test_a_descriptor_and_a_pipe_are_written_directly():
     [
         "check s.edn -m register --html s.edn",
         "check s.edn -m register --export edn s.edn",
-        "check s.edn -m register --export edn new --html notes",
+        "check s.edn -m register --export edn new --html s.edn",
         "check s.edn -m register --export edn new --html new",
-        "load --history notes",
-        "test one-way-leader --junit notes",
-        "run --junit notes -- true",
-        "bench wal --svg notes",
-        "bench engines --html notes",
-        "claims --markdown notes",
+        "load --input notes --history notes",
         "bundle notes",
     ],
 )
@@ -135,12 +164,33 @@ def test_a_command_refuses_before_its_work(words, capsys):
     assert files() == {"s.edn": STALE, "notes": "mine"}
 
 
+@pytest.mark.parametrize(
+    "words",
+    [
+        "check s.edn -m register --html notes",
+        "check s.edn -m register --export edn notes",
+        "claims --markdown notes",
+        "test one-way-leader --junit notes",
+    ],
+)
+def test_a_command_keeps_an_existing_file_and_says_so(words, capsys, monkeypatch):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("cluster.testing.chaos.runner.run_plan", interrupt)
+    Path("s.edn").write_text(STALE)
+    Path("notes").write_text("mine")
+    main(words.split())
+    assert "the earlier notes is kept as notes.~1~" in capsys.readouterr().err
+    assert Path("notes.~1~").read_text() == "mine"
+
+
 def test_check_refreshes_its_outputs_also_after_a_checkout():
     Path("s.edn").write_text(STALE)
-    exports = [word for kind in kinds.HISTORY_EXPORTS for word in ("--export", kind, kind)]
+    exports = [word for kind in EXPORTS for word in ("--export", kind, kind)]
     for _ in range(2):
         assert main(["check", "s.edn", "-m", "register", "--html", "page", *exports]) == 1
         for path in Path().iterdir():
             path.touch()
-    assert set(files()) == {"s.edn", "page", *kinds.HISTORY_EXPORTS}
+    assert set(files()) == {"s.edn", "page", *EXPORTS}
     assert main(["check", "jsonl", "--export", "jsonl", "./jsonl"]) == 2
