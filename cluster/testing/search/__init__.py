@@ -15,5 +15,6 @@ no fault masks another. Every run is an ordinary scenario, and the search only r
     runs         plays several runs at once, and keeps the time
     triage       repeats a run that has failed, and shrinks it at the end
     campaign     the loop, within its time limit
+    session      the directory of a search, its lock, and the alarm at its time limit
     report       text, JSON and JUnit
 """

@@ -11,10 +11,11 @@ import click
 
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.crash.plan import TIME_LIMIT_S, Plan, faults_of, patterns_of
+from cluster.testing.summary import run_seeds, seeds_from
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
-from dashboard.cli.common.output import note
+from dashboard.cli.common.output import note, print_json
 from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
@@ -101,8 +102,12 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
         with _progress_bar() as show:
             return run_crash_test(plan, seed, given["out"], show)
 
-    tell = note if as_json else click.echo
-    return results.conclude(results.run_seeds(run, given, tell), given, tell, as_json=as_json)
+    show_line = note if as_json else click.echo
+    summary = run_seeds(run, seeds_from(given["first"]), given["junit"], show=show_line, say=note)
+    results.print_summary(summary, given["out"], show_line)
+    if as_json:
+        print_json(summary.document())
+    return int(summary.verdict.exit_code)
 
 
 crash_test.allow_interspersed_args = False  # the options after the program's name are its own
@@ -110,22 +115,25 @@ crash_test.allow_interspersed_args = False  # the options after the program's na
 
 @contextlib.contextmanager
 def _progress_bar() -> Iterator[Callable[[Progress], None]]:
-    """A terminal has the progress line. A log gets a line now and then. Ctrl-C leaves the last one."""
-    due = time.monotonic() + _LOG_EVERY_S
-    last = "the program had not started"
+    """Yield a function that shows the progress of a crash test.
 
-    def show(done: Progress) -> None:
-        nonlocal due, last
-        last = done.text
-        progress.step(last, done.share)
-        if not progress.is_shown() and time.monotonic() >= due:
-            due = time.monotonic() + _LOG_EVERY_S
-            bar = ("#" * int(_BAR_CELLS * min(1, done.share))).ljust(_BAR_CELLS, "-")
-            note(f"[{bar}] {last}")
+    A terminal gets the progress line, and a log gets a bar every few seconds. After Ctrl-C, the last step is printed.
+    """
+    next_line_s = time.monotonic() + _LOG_EVERY_S
+    last_step = "the program had not started"
+
+    def show(current: Progress) -> None:
+        nonlocal next_line_s, last_step
+        last_step = current.text
+        progress.step(last_step, current.share)
+        if not progress.is_shown() and time.monotonic() >= next_line_s:
+            next_line_s = time.monotonic() + _LOG_EVERY_S
+            bar = ("#" * int(_BAR_CELLS * min(1, current.share))).ljust(_BAR_CELLS, "-")
+            note(f"[{bar}] {last_step}")
 
     try:
         yield show
     except KeyboardInterrupt:
         with contextlib.suppress(OSError):  # the terminal has hung up
-            note(f"The test was stopped without a verdict ({last}).")
+            note(f"The test was stopped without a verdict ({last_step}).")
         raise

@@ -4,6 +4,8 @@ import shlex
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -11,10 +13,11 @@ import click
 from cluster.common.exits import UnsupportedFaultError, UsageError
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
+from cluster.testing.summary import run_seeds, seeds_from
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, json_option
-from dashboard.cli.common.output import file_errors, note
+from dashboard.cli.common.output import file_errors, fitted, note, print_json
 from dashboard.cli.common.settings import hardware_options, setting_option
 from dashboard.cli.testing import results
 from node.config import NODES_MAX
@@ -27,8 +30,8 @@ _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
 )  # fmt: skip
 _LIMIT_S: Final = 600.0
-_OF_ONE_RUN: Final = "--seed", "--repeat", "--fault"
-_OF_EXPLORE: Final = "setup", "check", "without", "fault", "keep_going"
+_PER_RUN_FLAGS: Final = "--seed", "--repeat", "--fault"
+_EXPLORE_OPTIONS: Final = "setup", "check", "without", "fault", "keep_going"
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
     click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
@@ -168,8 +171,19 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     from cluster.testing.chaos.command.streams import STDERR, STDOUT
 
     _check_exploring(given)
-    runs = _run_all(_plan(command, given), given, STDERR if as_json else STDOUT)
-    return results.conclude(runs, given, note, as_json=as_json)
+    plan = _plan(command, given)
+    if given["explore"]:
+        run_seed = partial(_explore, plan, given)
+    else:
+        run_seed = partial(_run_once, plan, given["out"], STDERR if as_json else STDOUT)
+    seeds = seeds_from(given["first"], given["repeat"])
+    summary = run_seeds(
+        run_seed, seeds, given["junit"], show=lambda verdict: note(fitted(verdict)), say=note
+    )
+    results.print_summary(summary, given["out"], note)
+    if as_json:
+        print_json(summary.document())
+    return int(summary.verdict.exit_code)
 
 
 run.allow_interspersed_args = False  # the options after the command's name are its own
@@ -178,8 +192,8 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 def _check_exploring(given: Mapping[str, Any]) -> None:
     """Raise `CommandError` for options that do not go with --explore, or that need it."""
     if not given["explore"]:
-        if own := [name for name in _OF_EXPLORE if given[name]]:
-            raise UsageError(f"--{own[0].replace('_', '-')} needs --explore")
+        if misplaced := [name for name in _EXPLORE_OPTIONS if given[name]]:
+            raise UsageError(f"--{misplaced[0].replace('_', '-')} needs --explore")
         return
     from cluster.testing.explore.exploration import REAL_SERVER, checked_faults
 
@@ -187,40 +201,43 @@ def _check_exploring(given: Mapping[str, Any]) -> None:
         raise UnsupportedFaultError(REAL_SERVER)
     if given["scenario"] or guests.overrides_of(given).faults:
         raise UsageError("--explore chooses the faults itself; leave out --nemesis and --scenario")
-    checked_faults(_without(given))
+    checked_faults(_excluded_faults(given))
 
 
-def _without(given: Mapping[str, Any]) -> list[str]:
+def _excluded_faults(given: Mapping[str, Any]) -> list[str]:
+    """Return the names in `--without`."""
     return [name.strip() for name in given["without"].split(",") if name.strip()]
 
 
-def _repeating(plan: Plan, seed: int) -> str:
-    """Return the line that repeats one run. The exploration adds its own --fault."""
-    typed, options = iter(sys.argv[1 : len(sys.argv) - len(plan.command)]), []
-    for word in typed:
-        if word in _OF_ONE_RUN:
-            next(typed, None)
-        elif word.partition("=")[0] not in (*_OF_ONE_RUN, "--"):
+def _command_to_repeat(plan: Plan, seed: int) -> str:
+    """Return the typed command line, changed to run only this seed. An exploration adds its own --fault."""
+    words = iter(sys.argv[1 : len(sys.argv) - len(plan.command)])
+    options = []
+    for word in words:
+        if word in _PER_RUN_FLAGS:
+            next(words, None)  # also drop the flag's value
+        elif word.partition("=")[0] not in (*_PER_RUN_FLAGS, "--"):
             options.append(word)
     return shlex.join(["raftdeck", *options, "--seed", str(seed), "--", *plan.command])
 
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
-    """Check the options, and warn of those without an effect. Raises `CommandError`."""
+    """Turn the options into a plan, and warn of settings without an effect. Raises `CommandError`."""
     from cluster.emulator.local import EXPLORE_S
     from cluster.testing.chaos.plan.command import check_command
     from cluster.testing.chaos.plan.planning import plan_test
     from cluster.testing.kinds.server.settings import take_server
 
     check_command(command)
-    overrides = replace(guests.overrides_of(given), engine=None)  # here it is a setting
+    overrides = replace(guests.overrides_of(given), engine=None)  # `settings` has the engine
     if overrides.seconds and given["scenario"] is None:
         raise UsageError("--seconds stretches a --scenario; for the command, use --time-limit")
     settings = {name: given[name] for name in _SETTINGS if given[name] is not None}
     settings |= {api: True for api in ("etcd", "kafka", "registry") if given[api]}
-    properties, server = servers.properties_of(given["server"], given["properties"]), None
+    properties = servers.properties_of(given["server"], given["properties"])
     if network := servers.network_of(given["server"], given["network"]):
         settings["network"] = network
+    server = None
     if given["server"] is not None:
         server = take_server([given["server"], *given["arguments"]], properties, settings)
         servers.check_nodes(server, overrides.nodes)
@@ -244,33 +261,34 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     return plan
 
 
-def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, Any]]:
-    """Run the command with every seed, and return the documents of the runs. Raises `CommandError`."""
+def _run_once(plan: Plan, out: Path, stdout: int, seed: int) -> RunResult:
+    """Run the command against a new cluster. Its output goes to the descriptor `stdout`."""
     from cluster.testing.chaos.command.run import run_command
     from cluster.testing.chaos.evidence.record import new_directory
 
-    def run_one(seed: int) -> RunResult:
-        repeat = _repeating(plan, seed)
-        if given["explore"]:
-            from cluster.emulator.explored_block import BlockSettings
-            from cluster.testing.explore.command import ExploredCommand
-            from cluster.testing.explore.exploration import Exploration, schedule_for
+    repeat = _command_to_repeat(plan, seed)
+    directory = new_directory(out, plan.scenario.name, seed)
+    with file_errors(directory):
+        return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat)
 
-            settings = BlockSettings(_without(given), plan.limit_s, given["keep_going"])
-            command = ExploredCommand(plan, given["setup"], given["check"], settings)
-            exploration = Exploration(schedule_for(given["fault"]), _tell, "--fault")
-            try:
-                with file_errors(given["out"]):
-                    return command.explore(exploration, seed, given["out"], repeat)
-            except KeyboardInterrupt:
-                exploration.tell_interruption()
-                raise
-        directory = new_directory(given["out"], plan.scenario.name, seed)
-        with file_errors(directory):
-            return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat)
 
-    return results.run_seeds(run_one, given, note)
+def _explore(plan: Plan, given: Mapping[str, Any], seed: int) -> RunResult:
+    """Run the command once for each fault at each of its requests."""
+    from cluster.emulator.explored_block import BlockSettings
+    from cluster.testing.explore.command import ExploredCommand
+    from cluster.testing.explore.exploration import Exploration, schedule_for
+
+    settings = BlockSettings(_excluded_faults(given), plan.limit_s, given["keep_going"])
+    command = ExploredCommand(plan, given["setup"], given["check"], settings)
+    exploration = Exploration(schedule_for(given["fault"]), _tell, "--fault")
+    try:
+        with file_errors(given["out"]):
+            return command.explore(exploration, seed, given["out"], _command_to_repeat(plan, seed))
+    except KeyboardInterrupt:
+        exploration.tell_interruption()
+        raise
 
 
 def _tell(text: str) -> None:
+    """Print a note with a prefix, which tells it apart from the output of the user's command."""
     note(f"raftdeck: {text}")

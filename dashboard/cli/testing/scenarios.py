@@ -1,11 +1,10 @@
 """`raftdeck test`: run scenarios, judge them, and write their reports."""
 
 import os
-import random
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
@@ -17,24 +16,26 @@ from cluster.common.exits import (
     UsageError,
     is_of_output,
 )
+from cluster.testing import own_raft
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.chaos.scenario.files import load, names, stages
+from cluster.testing.chaos.scenario.files import load, names
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX, ClientKind, GuestKind, WorkloadKind
 from cluster.testing.check.finding import Verdict
-from dashboard.cli.common import completers, guests, own_client, servers
+from cluster.testing.series import Series, SeriesOutput, run_series
+from cluster.testing.summary import Summary, seeds_from
+from dashboard.cli.common import completers, guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.settings import hardware_options, setting_option
 from dashboard.cli.common.workloads import NameOrFile
-from dashboard.cli.testing import grading, searching, shrinking
-from dashboard.cli.testing.results import junit_option
-from dashboard.cli.testing.series import Series, run_all
+from dashboard.cli.testing import results, searching, shrinking
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
     from cluster.testing.chaos.plan.plan import Plan
+    from cluster.testing.shrink.session import ShrinkResult
 
 
 @verb(
@@ -95,13 +96,7 @@ if TYPE_CHECKING:
     metavar="N",
     help="Number of clients; 2n: two for each node. With --bin or --client and faults, each node also gets one that only reads. [without a scenario: 1n; with --client: 2n]",
 )
-@click.option(
-    "--seed",
-    "first",
-    type=click.IntRange(0, 1 << 62),
-    metavar="N",
-    help="Seed for every random choice. [random]",
-)
+@results.seed_option
 @click.option(
     "--repeat",
     "--test-count",
@@ -121,14 +116,8 @@ if TYPE_CHECKING:
     shell_complete=completers.clusters,
     help="Inject the faults into this running cluster, and write test keys to it. Its other clients are not checked: see `raftdeck run`. [a new one]",
 )
-@click.option(
-    "--out",
-    type=click.Path(path_type=Path),
-    default="raftdeck-runs",
-    metavar="DIR",
-    help="Where each run gets its directory. [raftdeck-runs]",
-)
-@junit_option
+@results.out_option
+@results.junit_option
 @click.option(
     "--jobs",
     type=click.IntRange(1, 256),
@@ -170,57 +159,94 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     """
     if listing:
         return _list(as_json=as_json)
-    if given.get("search") is not None:
+    if given["search"] is not None:
         return searching.search(wanted, _request_of(given), given, as_json=as_json)
     shrink_s = shrinking.limit_of(given)
-    request, series = _request_of(given), _series_of(given, is_graded=any(map(_is_track, wanted)))
-    if series.is_graded and not request.bin:
-        raise UsageError(f"{grading.TRACK} needs your own node; name it with --bin")
-    wanted = tuple(
-        x for name in wanted for x in (_stages_in_order() if _is_track(name) else [name])
-    )
-    stored = shrinking.stored_run(wanted, request, series.junit) if shrink_s else None
-    plans, left_out = ([], {}) if stored else _plans(wanted, request)
+    request = _request_of(given)
+    series = _series_of(given, is_own_raft=any(map(own_raft.is_track, wanted)))
+    if series.ends_with_simulator and not request.bin:
+        raise UsageError(f"{own_raft.TRACK} needs your own node; name it with --bin")
+    scenarios = own_raft.with_stages(wanted)
+    show: Callable[[str], None] = note if as_json else click.echo
+    stored = _stored_failure(scenarios, request, series) if shrink_s else None
+    summary = stored or _run_scenarios(scenarios, request, series, show)
+    shrunk = _shrink(summary, request, series.out, shrink_s, show) if shrink_s else None
+    if as_json:
+        shrunk_field = {"shrunk": shrinking.as_document(shrunk)} if shrunk else {}
+        print_json(summary.document() | shrunk_field)
+    else:
+        results.print_summary(summary, series.out, click.echo)
+    has_passed = summary.verdict is Verdict.PASS
+    if has_passed and request.bin and scenarios and not series.ends_with_simulator:
+        _name_next_stage(scenarios[-1], request.bin)
+    if shrunk and shrunk.best.is_interrupted:
+        return int(Exit.INTERRUPTED)
+    return int(summary.verdict.exit_code)
+
+
+def _stored_failure(
+    scenarios: Sequence[str], request: TestRequest, series: Series
+) -> Summary | None:
+    """Return the earlier failed run that the arguments name for `--shrink`, if they name one."""
+    from cluster.testing.shrink.session import stored_run
+
+    run = stored_run(scenarios, request, series.junit)
+    return Summary([run]) if run else None
+
+
+def _run_scenarios(
+    scenarios: Sequence[str], request: TestRequest, series: Series, show: Callable[[str], None]
+) -> Summary:
+    """Plan and run the scenarios, and print each verdict with `show`. Raises `CommandError`."""
+    plans, left_out = _plans(scenarios, request)
     if request.is_simulated:
         from cluster.testing.sim.scenario import differences
 
-        for text in dict.fromkeys(text for one in plans for text in differences(one.scenario)):
-            note(f"warning: in the simulator: {text}")
-    show: Callable[[str], None] = note if as_json else click.echo
+        warnings = [text for plan in plans for text in differences(plan.scenario)]
+        for warning in dict.fromkeys(warnings):
+            note(f"warning: in the simulator: {warning}")
+    output = SeriesOutput(
+        say=note,
+        show_verdict=lambda verdict: show(fitted(verdict)),
+        show_story=show,
+        progress=progress.step,
+    )
+    with _naming_failed_file(series.out):
+        return run_series(plans, request, series, left_out, output)
+
+
+def _shrink(
+    summary: Summary, request: TestRequest, out: Path, seconds: float, show: Callable[[str], None]
+) -> ShrinkResult | None:
+    """Shrink the first failed run, if there is one, and print the result with `show`."""
+    from cluster.testing.shrink.session import shrink_first_failure
+
+    with _naming_failed_file(out):
+        shrunk = shrink_first_failure(summary.runs, request, out, seconds, note)
+    if shrunk is None:
+        note("no scenario failed, so there is nothing to shrink")
+    else:
+        show(shrinking.as_text(shrunk))
+    return shrunk
+
+
+@contextmanager
+def _naming_failed_file(out: Path) -> Iterator[None]:
+    """Turn an OSError into a `CommandError` that names its file, or else `out`. An error of stdout passes."""
     try:
-        runs = [stored] if stored else run_all(plans, request, series, left_out, show)
-        shrunk = (
-            shrinking.shrink_first(runs, request, series.out, shrink_s, show) if shrink_s else {}
-        )
+        yield
     except OSError as error:
         if is_of_output(error):
             raise
-        raise CommandError(
-            Exit.UNFIT, f"{error.filename or series.out}: {error.strerror}"
-        ) from None
-    verdicts = [run["verdict"] for run in runs]
-    verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
-    if as_json:
-        document = {"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs}
-        print_json(document | shrunk | ({"left_out": left_out} if left_out else {}))
-    elif len(runs) > 1 or left_out:
-        counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
-        counts += f"; left out: {', '.join(left_out)}" if left_out else ""
-        click.echo(f"{counts}; reports: {series.out}")
-    elif verdict is Verdict.PASS:
-        click.echo(f"        report: {runs[0]['report']}")
-    if verdict is Verdict.PASS and request.bin and wanted and not series.is_graded:
-        _name_next_stage(wanted[-1], request.bin)
-    return int(
-        Exit.INTERRUPTED if shrunk and shrunk["shrunk"]["interrupted"] else verdict.exit_code
-    )
+        raise CommandError(Exit.UNFIT, f"{error.filename or out}: {error.strerror}") from None
 
 
 def _request_of(given: Mapping[str, Any]) -> TestRequest:
     """Read the options, find the nodes, and attach to a running cluster. Raises `CommandError`."""
-    rest, running = dict(given), given["running"]
+    running = given["running"]
+    remaining = dict(given)  # the two `take_…` functions remove their options
     request = TestRequest(
-        program=own_client.take_client(rest, servers.take_server(rest)),
+        program=own_client.take_client(remaining, servers.take_server(remaining)),
         bin=guests.command_of(given) or (),
         overrides=guests.overrides_of(given),
         settings={"open_to": given["open_to"]} if given["open_to"] else {},
@@ -235,54 +261,59 @@ def _request_of(given: Mapping[str, Any]) -> TestRequest:
     return replace(request, cluster=attach(running)) if running else request
 
 
-def _series_of(given: Mapping[str, Any], *, is_graded: bool) -> Series:
-    if (first := given["first"]) is None:
-        first = grading.FIRST_SEED if is_graded else random.SystemRandom().randrange(1_000_000)
-    seeds = range(first, first + given["repeat"])
+def _series_of(given: Mapping[str, Any], *, is_own_raft: bool) -> Series:
+    """Read the options of the series. `own-raft` has a fixed first seed, so that its grade is repeatable."""
+    first_seed = given["first"]
+    if first_seed is None and is_own_raft:
+        first_seed = own_raft.FIRST_SEED
     return Series(
-        seeds, given["out"], given["junit"], guests.logged(given), is_graded, given["jobs"] or 1
+        seeds=seeds_from(first_seed, given["repeat"]),
+        out=given["out"],
+        junit=given["junit"],
+        log=guests.logged(given),
+        ends_with_simulator=is_own_raft,
+        jobs=given["jobs"] or 1,
     )
 
 
 def _check_options(request: TestRequest, running: str | None) -> None:
     """Raise `UsageError` if the options do not fit together."""
-    given, is_elsewhere = request.overrides, request.is_simulated or running or request.on
-    if request.bin and is_elsewhere:
+    overrides = request.overrides
+    starts_no_local_nodes = request.is_simulated or running or request.on
+    if request.bin and starts_no_local_nodes:
         raise UsageError(
             "--bin starts new processes on this machine: leave out --simulated, --cluster and --on"
         )
-    if request.program and (is_elsewhere or given.engine):
+    if request.program and (starts_no_local_nodes or overrides.engine):
         raise UsageError(
             "--server starts real servers on this machine: leave out --simulated, --cluster, --on"
             " and --engine"
         )
-    real_only = (running, given.kind, given.rate, given.concurrency, given.engine)
+    real_only = (running, overrides.kind, overrides.rate, overrides.concurrency, overrides.engine)
     if request.is_simulated and any(value is not None for value in real_only):
         raise UsageError(
             "--simulated has its own nodes and clients: leave out --cluster, --workload, --rate, --concurrency, --engine"
         )
-    if running and given.engine:
+    if running and overrides.engine:
         raise UsageError("a running cluster keeps its engine: leave out --engine")
     if request.on and (request.is_simulated or running):
         raise UsageError("--on starts real nodes: leave out --simulated and --cluster")
 
 
-def _is_track(name: str) -> bool:
-    return name == grading.TRACK and not os.path.isfile(name)
-
-
-def _stages_in_order() -> list[str]:
-    return sorted(stages(), key=lambda name: load(name).title)  # each title has the stage's number
-
-
 def _name_next_stage(passed: str, command: Sequence[str]) -> None:
-    if following := dict(pairwise([*_stages_in_order(), grading.TRACK])).get(passed):
-        program, *arguments = command
-        words = [following, "--bin", program, *(["--", *arguments] if arguments else [])]
-        note(f"the next stage: raftdeck test {shlex.join(words)}")
+    """After a stage of `own-raft` has passed, print the command for the next one."""
+    next_stage = own_raft.stage_after(passed)
+    if next_stage is None:
+        return
+    program, *arguments = command
+    words = [next_stage, "--bin", program]
+    if arguments:
+        words += ["--", *arguments]
+    note(f"the next stage: raftdeck test {shlex.join(words)}")
 
 
 def _list(*, as_json: bool) -> int:
+    """Print the scenarios that come with raftdeck, and return the exit code."""
     from cluster.testing.chaos.scenario.files import OPTIONAL_STAGES, SCENARIOS, STAGES
 
     titles = {name: load(name).title for name in names()}
@@ -291,10 +322,10 @@ def _list(*, as_json: bool) -> int:
     else:
         click.echo("\n".join(f"{name:<28} {title}" for name, title in titles.items()))
         note(f"their files: {SCENARIOS}")
-        note(f"for your own Raft, with --bin: {', '.join(_stages_in_order())}")
+        note(f"for your own Raft, with --bin: {', '.join(own_raft.stages_in_order())}")
         note(f"their files: {STAGES}")
-        note(f"all of these, and the simulator: {grading.TRACK}")
-        note(f"optional, and not part of {grading.TRACK}: {', '.join(OPTIONAL_STAGES)}")
+        note(f"all of these, and the simulator: {own_raft.TRACK}")
+        note(f"optional, and not part of {own_raft.TRACK}: {', '.join(OPTIONAL_STAGES)}")
     return int(Exit.HELD)
 
 
@@ -302,15 +333,17 @@ def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dic
     """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
     from cluster.testing.chaos.plan.planning import LeftOutError, plan_test
 
-    plans, left_out = [] if wanted else [plan_test(request, note)], {}
+    if not wanted:
+        return [plan_test(request, note)], {}
+    plans = []
+    left_out = {}
     for word in wanted:
         if request.bin and os.path.isfile(word) and not word.endswith(".toml"):
             _check_is_scenario(word, request.bin[0])
         for name in names() if word == "all" else [word]:
+            named_request = replace(request, scenario=name, is_optional=word == "all")
             try:
-                plans.append(
-                    plan_test(replace(request, scenario=name, is_optional=word == "all"), note)
-                )
+                plans.append(plan_test(named_request, note))
             except LeftOutError as error:
                 note(f"left out: {error}")
                 left_out[error.name] = str(error)

@@ -4,8 +4,6 @@ import os
 import shlex
 import sys
 import tempfile
-from collections.abc import Callable
-from concurrent.futures import BrokenExecutor
 from contextlib import nullcontext
 from dataclasses import asdict, replace
 from functools import partial
@@ -18,7 +16,6 @@ from click.core import ParameterSource
 from cluster.common.exits import CommandError, Exit
 from cluster.testing.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.progress import showing
@@ -27,18 +24,14 @@ from dashboard.cli.testing import sim_guests
 
 if TYPE_CHECKING:
     from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure
-    from cluster.testing.sim.campaigns.corpus import OnPart
-    from cluster.testing.sim.campaigns.parallel import Jobs, Task
     from cluster.testing.sim.campaigns.programs import GuestProfile
-    from cluster.testing.sim.campaigns.shrink import Shrunk
+    from cluster.testing.sim.campaigns.run import CampaignResult
     from cluster.testing.sim.guests.plan import GuestPlan
     from cluster.testing.sim.world.world import World
 
 SEEDS: Final = 100
-KEPT_MAX: Final = 3
-"""Failing seeds that are made smaller and kept; the others are only reported."""
-_MARKS_SEEDS: Final = 500
-"""In so many seeds every mark must have come."""
+_FULL_COVERAGE_SEEDS: Final = 500
+"""A campaign of this many seeds is expected to reach every coverage mark."""
 
 _PROFILE: Final = click.option(
     "--profile",
@@ -60,7 +53,7 @@ _OUT: Final = click.option(
     default=Path("raftdeck-sim"),
     help="Where failing seeds are kept after shrinking. [raftdeck-sim]",
 )
-_STORY: Final = click.argument("story", metavar="SEED|FILE")
+_SEED_OR_FILE: Final = click.argument("seed_or_file", metavar="SEED|FILE")
 
 
 @verb_group("sim", example="raftdeck sim run --seeds 1000", default="run")
@@ -115,87 +108,84 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     the smallest failure so far.
     """
     from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
+    from cluster.testing.sim.campaigns.run import (
+        CampaignRequest,
+        run_guest_campaign,
+        run_own_campaign,
+    )
 
     guest = sim_guests.profile_of(options)
-    # Other hosts may never answer, and a corpus would lose the seeds that were not replayed.
-    with nullcontext() if options["on"] or options["corpus"] else deferred_interrupt():
-        run = partial(_run_guest, guest) if guest else partial(_run_own, profile)
-        code = run(first, seeds, jobs, options)
+    request = CampaignRequest(
+        first_seed=first,
+        seeds=seeds,
+        jobs=jobs,
+        on=options["on"],
+        out=None if options["no_shrink"] else options["out"],
+        fail_fast=options["fail_fast"],
+        crash_points=options["crash_points"],
+        corpus=options["corpus"],
+        resume=options["resume"],
+    )
+    if request.corpus is not None and (request.resume or request.crash_points):
+        raise click.UsageError("--corpus cannot be used with --resume or --crash-points")
+    # Ctrl-C normally waits for the running seeds, so that a summary can be printed. But other hosts
+    # may never answer, and a corpus would lose the seeds that were not replayed.
+    with nullcontext() if request.on or request.corpus else deferred_interrupt():
+        if guest:
+            result = run_guest_campaign(request, guest, note)
+            code = _print_guest_campaign(result, first, as_json=options["as_json"])
+        else:
+            result = run_own_campaign(request, profile, note)
+            code = _print_own_campaign(result, first, as_json=options["as_json"])
+            if not request.crash_points:
+                _note_missing_coverage(result.total)
     sys.exit(code)
 
 
-def _run_own(
-    profile: Profile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
-) -> int:
-    from cluster.emulator.supervisor.hosts.connection import pool_on
-    from cluster.testing.sim.campaigns.parallel import Task, run_task
+def _print_own_campaign(result: CampaignResult, first_seed: int, *, as_json: bool) -> int:
+    """Print the result of a campaign with raftdeck's own node, and return the exit code."""
+    from cluster.testing.sim.campaigns.run import summary_line
 
-    task = Task(first, seeds, profile, options["crash_points"])
-    corpus, resume = options["corpus"], options["resume"]
-    if corpus is not None and (resume or task.crash_points):
-        raise click.UsageError("--corpus cannot be used with --resume or --crash-points")
-
-    def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
-        if corpus is not None:
-            return _with_corpus(corpus, task, workers, on_chunk, options["fail_fast"])
-        fail_fast = options["fail_fast"]
-        total = run_task(task, workers, on_chunk, progress=resume, fail_fast=fail_fast)
-        return total, {}
-
-    keep = None if options["no_shrink"] or task.crash_points else options["out"]
-    with pool_on(options["on"], jobs) as pool:
-        if pool is not None:
-            note(f"Ray has {pool.cpus} CPUs; the first results come when its workers have started")
-        workers: Jobs = pool or jobs or _cores()
-        most = 1 if options["fail_fast"] else KEPT_MAX
-        total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers, kept_max=most)
-    missing = total.coverage.missing() if not task.crash_points else []
-    if options["as_json"]:
-        print_json(_document(total, first, kept) | ({"corpus_file": story} if story else {}))
+    if as_json:
+        print_json(_document(result, first_seed))
     else:
-        if total.seeds:
-            click.echo(_summary(total, first))
-        _tell(story, kept)
-    if missing and total.seeds >= _MARKS_SEEDS:
+        if result.total.seeds:
+            click.echo(summary_line(result.total, first_seed))
+        _print_files(result)
+    return Exit.FAILED if result.total.failures else Exit.HELD
+
+
+def _note_missing_coverage(total: Campaign) -> None:
+    """Name the coverage marks that no seed reached, if the campaign was long enough to expect them."""
+    missing = total.coverage.missing()
+    if missing and total.seeds >= _FULL_COVERAGE_SEEDS:
         note("never seen: " + "; ".join(mark.value for mark in missing))
-    return Exit.FAILED if total.failures else Exit.HELD
 
 
-def _run_guest(
-    guest: GuestProfile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
-) -> int:
-    from cluster.emulator.supervisor.hosts.connection import pool_on
-    from cluster.testing.sim.campaigns.grading import examine
-    from cluster.testing.sim.campaigns.parallel import run_task
-
-    out = None if options["no_shrink"] else options["out"]
-    guest = replace(guest, fail_fast=options["fail_fast"] or out is not None)
-
-    def run(task: Task) -> Campaign:
-        with pool_on(options["on"], jobs) as pool:
-            work = partial(run_task, task, pool or jobs or _cores(), fail_fast=guest.fail_fast)
-            total, _, _ = _campaign(lambda tell: (work(tell), {}), seeds, None, None, guest=guest)
-        if total.exercised.caveat and not total.failures:
-            total.warnings.append(total.exercised.caveat)
-        for warning in total.warnings:
-            note(f"warning: {warning}")
-        for text in total.exercised.notes:
-            note(text)
-        return total
-
-    total, kept, story = examine(guest, range(first, first + seeds), run, out, note)
-    if options["as_json"]:
-        print_json(_document(total, first, kept) | {"coverage": None, "story": story})
+def _print_guest_campaign(result: CampaignResult, first_seed: int, *, as_json: bool) -> int:
+    """Print the result of a campaign with a user's program, and return the exit code."""
+    if as_json:
+        print_json(_document(result, first_seed) | {"coverage": None, "story": result.story})
     else:
-        idle = "" if total.failures else ",".join(total.exercised.idle)
-        verdict = f"{total.verdict} ({idle} had no effect)" if idle else total.verdict
-        summary = f"{verdict}: {_summary(total, first)}"  # its sums lack the failed seeds
-        summary = "\n  ".join([summary, *total.exercised.lines()])
-        click.echo("\n".join([*story, summary.partition(";")[0] if total.failures else summary]))
-        if total.undecided and not total.failures:
-            click.echo(total.undecided_text)
-        _tell({}, kept)
-    return total.verdict.exit_code
+        click.echo("\n".join([*result.story, _guest_summary(result.total, first_seed)]))
+        if result.total.undecided and not result.total.failures:
+            click.echo(result.total.undecided_text)
+        _print_files(result)
+    return result.total.verdict.exit_code
+
+
+def _guest_summary(total: Campaign, first_seed: int) -> str:
+    """Return the verdict for a user's program, and what the seeds have exercised."""
+    from cluster.testing.sim.campaigns.run import summary_line
+
+    sums = summary_line(total, first_seed)
+    if total.failures:
+        # The sums lack the failed seeds, so only the number of failures is shown.
+        return f"{total.verdict}: {sums.partition(';')[0]}"
+    verdict = str(total.verdict)
+    if total.exercised.idle:
+        verdict += f" ({','.join(total.exercised.idle)} had no effect)"
+    return "\n  ".join([f"{verdict}: {sums}", *total.exercised.lines()])
 
 
 @verb(
@@ -214,16 +204,18 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 
     With --bin: shrink a failing seed or schedule, for up to five minutes, and describe it.
     """
-    from cluster.testing.sim.campaigns.corpus import minimise, read_corpus
     from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
+    from cluster.testing.sim.campaigns.run import minimise_corpus
 
     if guest := sim_guests.profile_of(options):
         if jobs is not None:
             text = "--jobs cannot be used with --bin; a single process shrinks the failure"
             raise CommandError(Exit.USAGE, text)
-        plan, named = _guest_plan(str(corpus), guest), {"replayed": str(corpus)}
+        seed_or_file = str(corpus)
+        plan = _guest_plan(seed_or_file, guest)
+        json_fields = {"replayed": seed_or_file} if as_json else None
         with deferred_interrupt():
-            code = sim_guests.minimise(guest, plan, options["out"], named if as_json else None)
+            code = sim_guests.minimise(guest, plan, options["out"], json_fields)
         sys.exit(code)
     if click.get_current_context().get_parameter_source("out") is ParameterSource.COMMANDLINE:
         raise CommandError(Exit.USAGE, "--out is for your own node; name it with --bin")
@@ -232,19 +224,12 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
             Exit.USAGE,
             f"{corpus}: no such file; raftdeck sim run --corpus makes one, and a seed needs --bin",
         )
-
-    def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
-        seeds = read_corpus(corpus)
-        before = len(seeds.seeds)
-        total = minimise(seeds, corpus, jobs or _cores(), on_chunk)
-        return total, _corpus_story(corpus, total, before, len(seeds.seeds))
-
-    total, story, _ = _campaign(run, 0, None, corpus)
+    result = minimise_corpus(corpus, jobs, note)
     if as_json:
-        print_json(_document(total, 0, []) | {"corpus_file": story})
+        print_json(_document(result, first_seed=0))
     else:
-        _tell(story, [])
-    sys.exit(Exit.FAILED if total.failures else Exit.HELD)
+        _print_files(result)
+    sys.exit(Exit.FAILED if result.total.failures else Exit.HELD)
 
 
 @verb(
@@ -253,7 +238,7 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
     "raftdeck sim replay raftdeck-sim/lite-196/schedule.json\n"
     "raftdeck sim replay 196 --bin ./my_raft.py",
 )
-@_STORY
+@_SEED_OR_FILE
 @_PROFILE
 @_CRASH_POINTS
 @click.option("--without", default="", metavar="N,…", help="Leave out these faults, by number.")
@@ -262,26 +247,31 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 @sim_guests.debugger_options
 @json_option
 def replay_command(
-    story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool, **options: Any
+    seed_or_file: str,
+    profile: Profile,
+    *,
+    crash_points: bool,
+    without: str,
+    as_json: bool,
+    **options: Any,
 ) -> None:
     """Run one seed or schedule again, and print every change of state."""
     from cluster.testing.sim.campaigns.campaign import SeedFailure, traced
 
     if guest := sim_guests.profile_of(options):
-        plan, named = _without(_guest_plan(story, guest), _numbers(without)), {"replayed": story}
-        run = sim_guests.run_once
-        if options["debugger"] or options["attach"] is not None:
-            run = partial(sim_guests.run_debugged, attach=options["attach"])
-        sys.exit(sim_guests.replay(guest, plan, logged(options), named if as_json else None, run))
-    outcome, text = traced(_world(story, profile, _numbers(without), crash_points=crash_points))
+        plan = _without(_guest_plan(seed_or_file, guest), _fault_numbers(without))
+        json_fields = {"replayed": seed_or_file} if as_json else None
+        sys.exit(sim_guests.replay(guest, plan, options, json_fields))
+    world = _world(seed_or_file, profile, _fault_numbers(without), crash_points=crash_points)
+    outcome, trace = traced(world)
     failed = isinstance(outcome, SeedFailure)
     if as_json:
         document = {"schema": "raftdeck.sim-run/1", "verdict": "fail" if failed else "pass"}
-        print_json(document | {"replayed": story, "outcome": asdict(outcome)})
+        print_json(document | {"replayed": seed_or_file, "outcome": asdict(outcome)})
     else:
-        click.echo(text, nl=False)
+        click.echo(trace, nl=False)
     if isinstance(outcome, SeedFailure):
-        _tell_failure(outcome, story)
+        _tell_failure(outcome, seed_or_file)
     sys.exit(Exit.FAILED if failed else Exit.HELD)
 
 
@@ -290,7 +280,7 @@ def replay_command(
     example="raftdeck sim watch 196\nraftdeck sim watch 196 --record run-196\n"
     "raftdeck sim watch 196 --bin ./my_raft.py",
 )
-@_STORY
+@_SEED_OR_FILE
 @_PROFILE
 @click.option(
     "--record",
@@ -299,31 +289,35 @@ def replay_command(
     help="Only write the recording to DIR; open it with: raftdeck dash --replay DIR.",
 )
 @sim_guests.program_options
-def watch_command(story: str, profile: Profile, *, record: Path | None, **options: Any) -> None:
+def watch_command(
+    seed_or_file: str, profile: Profile, *, record: Path | None, **options: Any
+) -> None:
     """Show one seed or schedule on the dashboard."""
     if guest := sim_guests.profile_of(options):
-        write = partial(sim_guests.record, guest, _guest_plan(story, guest))
+        write_recording = partial(sim_guests.record, guest, _guest_plan(seed_or_file, guest))
     else:
-        write = partial(_record, plan_of(story, profile), story=story)
-    write = showing("simulating")(write)
+        write_recording = partial(
+            _record, plan_of(seed_or_file, profile), seed_or_file=seed_or_file
+        )
+    write_recording = showing("simulating")(write_recording)
     if record is not None:
         _require_new(record)
-        code = write(record)
+        code = write_recording(record)
         click.echo(f"recorded; see: raftdeck dash --replay {record}")
         sys.exit(code)
     require_terminal("raftdeck sim replay SEED|FILE")
-    with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as name:
-        code = write(Path(name))
-        show_recording(name, look_of())
+    with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as scratch:
+        code = write_recording(Path(scratch))
+        show_recording(scratch, look_of())
     sys.exit(code)
 
 
 @verb("real", example="raftdeck sim real 196 run-196")
-@_STORY
+@_SEED_OR_FILE
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path), metavar="DIR")
 @_PROFILE
 @json_option
-def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool) -> None:
+def real_command(seed_or_file: str, directory: Path, profile: Profile, *, as_json: bool) -> None:
     """Try the faults of one seed or schedule on real processes.
 
     Their report goes to DIR.
@@ -331,208 +325,105 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
     from cluster.testing.chaos.runner import run_scenario
     from cluster.testing.sim.real import scenario_of
 
-    plan = plan_of(story, profile)
+    plan = plan_of(seed_or_file, profile)
     if plan.dlog_groups:
         raise CommandError(Exit.USAGE, "a seed with a distributed log cannot run on real processes")
     _require_new(directory)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    found = run_scenario(scenario_of(plan), plan.seed, directory, note)
+    result = run_scenario(scenario_of(plan), plan.seed, directory, note)
     if as_json:
-        print_json(found.document())
+        print_json(result.document())
     else:
-        click.echo(str(found))
-    sys.exit(found.verdict.exit_code)
+        click.echo(str(result))
+    sys.exit(result.verdict.exit_code)
 
 
 for _command in (run_command, replay_command, watch_command, real_command, minimise_command):
     sim.add_command(_command)
 
 
-def _cores() -> int:
-    return os.cpu_count() or 1
-
-
-def _campaign(
-    run: Callable[[OnPart], tuple[Campaign, dict[str, Any]]],
-    seeds: int,
-    out: Path | None,
-    place: Path | None,
-    jobs: Jobs = 1,
-    *,
-    guest: GuestProfile | None = None,
-    kept_max: int = KEPT_MAX,
-) -> tuple[Campaign, dict[str, Any], list[str]]:
-    """Run a campaign, report its failures as they come, and keep the first few in `out`."""
-    from cluster.testing.sim.campaigns.corpus import CorpusError
-    from cluster.testing.sim.campaigns.parallel import ProgressError
-    from cluster.testing.sim.campaigns.progress import Progress
-
-    kept: list[Callable[[], str]] = []
-    so_far: Campaign | None = None
-    progress = Progress(seeds, note, has_coverage=guest is None)
-
-    def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
-        nonlocal so_far
-        so_far = total
-        for failure in failed:
-            note(sim_guests.headline(failure, has_story=bool(out)) if guest else str(failure))
-            if out is not None and len(kept) < kept_max:
-                kept.append(_keep(out, failure, jobs))
-        progress.tell(total)
-
-    try:
-        return *run(on_chunk), [finish() for finish in kept]
-    except KeyboardInterrupt:
-        if so_far is not None:
-            note(_summary(replace(so_far, interrupted=True), 0))
-        raise
-    except BrokenExecutor:
-        text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
-        raise CommandError(Exit.UNFIT, text) from None
-    except (ProgressError, CorpusError) as error:
-        raise CommandError(Exit.USAGE, str(error)) from None
-    except OSError as error:
-        if not (where := place or error.filename):
-            raise
-        raise CommandError(
-            Exit.UNFIT, f"{where}: {error.strerror}; nothing is kept there"
-        ) from None
-
-
-def _with_corpus(
-    path: Path, task: Task, jobs: Jobs, on_chunk: OnPart, fail_fast: bool
-) -> tuple[Campaign, dict[str, Any]]:
-    """Replay the seeds of a corpus, then run fresh ones and save those that increase coverage."""
-    from cluster.testing.sim.campaigns.campaign import Campaign
-    from cluster.testing.sim.campaigns.corpus import (
-        grow,
-        in_order,
-        read_corpus,
-        replay,
-        write_corpus,
-    )
-
-    assert isinstance(task.profile, str)
-    corpus = read_corpus(path)
-    before = len(corpus.seeds)
-    replayed, reached = replay(task.profile, corpus.of(task.profile), jobs, on_chunk)
-    corpus.put(task.profile, in_order(task.profile, reached))
-    write_corpus(path, corpus)
-    total = Campaign()
-    if not (fail_fast and replayed.failures):
-        total = grow(corpus, path, task, jobs, on_chunk, fail_fast=fail_fast)
-    total.failures[:0] = replayed.failures
-    return total, _corpus_story(path, replayed, before, len(corpus.seeds))
-
-
-def _corpus_story(path: Path, replayed: Campaign, before: int, after: int) -> dict[str, Any]:
-    counts = {"replayed": replayed.seeds, "failed": len(replayed.failures)}
-    return {"path": str(path), "before": before, "after": after, **counts}
-
-
-def _tell(story: dict[str, Any], kept: list[str]) -> None:
-    if story:
+def _print_files(result: CampaignResult) -> None:
+    """Print how the corpus has changed, and where failures are kept."""
+    if corpus := result.corpus:
         click.echo(
-            f"corpus {story['path']}: {story['replayed']} seeds replayed, {story['failed']} failed;"
-            f" it held {story['before']} seeds and now holds {story['after']}"
+            f"corpus {corpus.path}: {corpus.replayed} seeds replayed, {corpus.failed} failed;"
+            f" it held {corpus.before} seeds and now holds {corpus.after}"
         )
-    for path in kept:
+    for path in result.kept:
         click.echo(f"kept: {path}")
 
 
-def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
-    """Shrink a failing seed: here and now, or on a pool beside the campaign. The result waits for that."""
-    from cluster.testing.sim.campaigns.artefacts import described, keep_original, keep_shrunk
-    from cluster.testing.sim.campaigns.shrink import shrink
-
-    profile = failure.profile or DEFAULT_PROFILE
-    directory, plan = out / f"{profile}-{failure.seed}", draw_plan(failure.seed, profile)
-
-    def write(work: Callable[..., Any], *arguments: object) -> Any:
-        try:
-            return work(directory, *arguments)
-        except OSError as error:
-            text = f"{directory}: {error.strerror}; give --out DIR"
-            raise CommandError(Exit.UNFIT, text) from None
-
-    def finish(shrunk: Shrunk[Plan]) -> str:
-        note(described(write(keep_shrunk, shrunk)).rstrip())
-        return str(directory)
-
-    write(keep_original, plan, failure, note)
-    if isinstance(jobs, int):
-        kept = finish(shrink(plan, failure))
-        return lambda: kept
-    task = jobs.submit(shrink, plan, failure)
-    return lambda: finish(task.result())
-
-
-def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
-    """Return the world of a seed or schedule, with its trace on; say which faults it will have."""
+def _world(seed_or_file: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
+    """Return the simulated cluster of a seed or schedule, with tracing on, and print its faults."""
     from cluster.testing.sim.world.world import World
 
     if crash_points:
         from cluster.testing.sim.campaigns.crash_points import CrashPointWorld, draw_point
 
-        point = draw_point(_seed(story))
+        point = draw_point(_seed(seed_or_file))
         note(str(point))
         return CrashPointWorld(point, tracing=True)
-    plan = plan_of(story, profile)
+    plan = plan_of(seed_or_file, profile)
     world = World(_without(plan, without), tracing=True)
     for fault in plan.faults:
         note(f"{'without ' if fault.number in without else ''}{fault}")
     return world
 
 
-def _without[PlanT: (Plan, GuestPlan)](plan: PlanT, without: list[int]) -> PlanT:
-    if unknown := set(without) - {fault.number for fault in plan.faults}:
+def _without[PlanT: (Plan, GuestPlan)](plan: PlanT, numbers: list[int]) -> PlanT:
+    """Return a plan without the faults that have these numbers. Raises `CommandError`."""
+    if unknown := set(numbers) - {fault.number for fault in plan.faults}:
         raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
-    return replace(plan, faults=tuple(each for each in plan.faults if each.number not in without))
+    remaining = tuple(fault for fault in plan.faults if fault.number not in numbers)
+    return replace(plan, faults=remaining)
 
 
-def _seed(story: str) -> int:
-    if not story.lstrip("-").isdecimal():
-        raise CommandError(Exit.USAGE, f"{story!r} is not a seed; expected a number")
-    return int(story)
+def _is_seed(text: str) -> bool:
+    return text.removeprefix("-").isdecimal()
 
 
-def plan_of(story: str, profile: Profile) -> Plan:
-    """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
-    if story.lstrip("-").isdecimal():
-        return draw_plan(int(story), profile)
-    return _schedule(story, Plan)
+def _seed(text: str) -> int:
+    """Parse a seed. Raises `CommandError`."""
+    if not _is_seed(text):
+        raise CommandError(Exit.USAGE, f"{text!r} is not a seed; expected a number")
+    return int(text)
 
 
-def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
+def plan_of(seed_or_file: str, profile: Profile) -> Plan:
+    """Draw the plan of a seed, or read a schedule. Raises `CommandError`."""
+    if _is_seed(seed_or_file):
+        return draw_plan(int(seed_or_file), profile)
+    return _read_schedule(seed_or_file, Plan)
+
+
+def _guest_plan(seed_or_file: str, guest: GuestProfile) -> GuestPlan:
+    """Draw the plan of a seed for a user's program, or read its schedule. Raises `CommandError`."""
     from cluster.testing.sim.guests.plan import GuestPlan
 
-    if story.removeprefix("-").isdecimal():
-        return guest.plan(int(story))
-    plan = _schedule(story, GuestPlan)
-    if guest.flags not in ((), ("--workload", plan.traffic.kind)):
-        text = (
-            f"{story} has its own nodes, workload and faults; leave out {shlex.join(guest.flags)}"
-        )
-        raise CommandError(Exit.USAGE, text)
-    if late := [str(x.number) for x in plan.faults if x.at_ns > plan.safety_ns]:
-        remedy = "give them an at_ns below safety_ns"
-        note(f"warning: {story}: these faults are never injected: {', '.join(late)}; {remedy}")
+    if _is_seed(seed_or_file):
+        return guest.plan(int(seed_or_file))
+    plan = _read_schedule(seed_or_file, GuestPlan)
+    if guest.flags and guest.flags != ("--workload", plan.traffic.kind):
+        problem = f"{seed_or_file} has its own nodes, workload and faults"
+        raise CommandError(Exit.USAGE, f"{problem}; leave out {shlex.join(guest.flags)}")
+    too_late = [str(fault.number) for fault in plan.faults if fault.at_ns > plan.safety_ns]
+    if too_late:
+        problem = f"these faults are never injected: {', '.join(too_late)}"
+        note(f"warning: {seed_or_file}: {problem}; give them an at_ns below safety_ns")
     return plan
 
 
-def _schedule[PlanT: (Plan, GuestPlan)](story: str, kind: type[PlanT]) -> PlanT:
+def _read_schedule[PlanT: (Plan, GuestPlan)](name: str, kind: type[PlanT]) -> PlanT:
+    """Read a plan from a JSON file. Raises `CommandError`."""
     from cluster.common.text.plain import parse_json, read_text
     from cluster.testing.sim.world.plan_file import ScheduleError, decode_as
 
-    schedule = Path(story)
+    schedule = Path(name)
     if not schedule.is_file():
-        text, kept = (
-            f"{story}: neither a seed (a number) nor a schedule's file",
-            schedule / "schedule.json",
-        )
-        raise CommandError(
-            Exit.USAGE, f"{text}; did you mean {kept}?" if os.path.isfile(kept) else text
-        )
+        problem = f"{name}: neither a seed (a number) nor a schedule's file"
+        if os.path.isfile(inner_file := schedule / "schedule.json"):
+            problem += f"; did you mean {inner_file}?"
+        raise CommandError(Exit.USAGE, problem)
     try:
         text = read_text(schedule)
         parse_json(text, schedule)  # names the line of an error, and limits the nesting
@@ -544,32 +435,36 @@ def _schedule[PlanT: (Plan, GuestPlan)](story: str, kind: type[PlanT]) -> PlanT:
 
 
 def _require_new(directory: Path) -> None:
+    """Raise `CommandError` if a directory already has files."""
     if directory.exists() and any(directory.iterdir()):
         raise CommandError(Exit.USAGE, f"{directory} is not empty; give a new directory")
 
 
-def _tell_failure(failure: SeedFailure, story: str) -> None:
+def _tell_failure(failure: SeedFailure, seed_or_file: str) -> None:
     """Report a failure. A schedule may differ from its seed's plan, so its hint names the file."""
     text = str(failure)
-    if not story.lstrip("-").isdecimal():
-        text = f"{text.removesuffix(failure.command)}raftdeck sim replay {shlex.quote(story)}"
+    if not _is_seed(seed_or_file):
+        text = (
+            f"{text.removesuffix(failure.command)}raftdeck sim replay {shlex.quote(seed_or_file)}"
+        )
     note(text)
 
 
-def _record(plan: Plan, directory: Path, story: str) -> int:
-    """Run a plan and record it."""
+def _record(plan: Plan, directory: Path, seed_or_file: str) -> int:
+    """Run a plan, and write its recording for the dashboard. Return the exit code."""
     from cluster.testing.sim.campaigns.campaign import SeedFailure
     from cluster.testing.sim.record import record_run
 
     with file_errors(directory):
         outcome = record_run(plan, directory)
     if isinstance(outcome, SeedFailure):
-        _tell_failure(outcome, story)
+        _tell_failure(outcome, seed_or_file)
         return Exit.FAILED
     return Exit.HELD
 
 
-def _numbers(text: str) -> list[int]:
+def _fault_numbers(text: str) -> list[int]:
+    """Parse the fault numbers of `--without`."""
     try:
         return [int(number) for number in text.split(",") if number]
     except ValueError:
@@ -578,33 +473,28 @@ def _numbers(text: str) -> list[int]:
         ) from None
 
 
-def _summary(campaign: Campaign, first: int) -> str:
-    seeds = f"seeds {first} to {first + campaign.seeds - 1}"
-    if campaign.interrupted:
-        seeds = f"interrupted after {campaign.seeds:,} seed{('s' if campaign.seeds != 1 else '')}"
-    # Only a status shows the elections of a user's program, so a count of 0 means nothing.
-    elections = f" {campaign.elections:,} elections," if campaign.elections else ""
-    return (
-        f"{seeds}: {len(campaign.failures)} failed;"
-        f" {campaign.operations:,} operations ({campaign.acked:,} acknowledged,"
-        f" {campaign.unknown:,} unknown), {campaign.faults:,} faults,{elections}"
-        f" {campaign.turns:,} loop iterations, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
-        f" {campaign.ms_per_seed:.0f} ms of CPU per seed"
-    )
-
-
-def _document(campaign: Campaign, first: int, kept: list[str]) -> dict[str, Any]:
-    values = asdict(replace(campaign, brought={}))
-    del values["brought"]
-    values["failures"] = [
-        {**asdict(failure), "command": failure.command} for failure in campaign.failures
+def _document(result: CampaignResult, first_seed: int) -> dict[str, object]:
+    """Return the result of a campaign for `--json`."""
+    total = result.total
+    sums = asdict(replace(total, brought={}))  # `brought` is internal, and slow to copy
+    del sums["brought"]
+    sums["failures"] = [
+        {**asdict(failure), "command": failure.command} for failure in total.failures
     ]
-    coverage = campaign.coverage
-    values["coverage"] = {
+    coverage = total.coverage
+    sums["coverage"] = {
         "turns": sorted(map(list, coverage.turns)),
         "faults": sorted(map(list, coverage.faults)),
         "marks": {mark.value: coverage.marks[mark] for mark in sorted(coverage.marks, key=str)},
         "missing": [mark.value for mark in coverage.missing()],
     }
-    verdict = campaign.verdict.value
-    return {"schema": "raftdeck.sim/1", "verdict": verdict, "first": first, "kept": kept, **values}
+    document = {
+        "schema": "raftdeck.sim/1",
+        "verdict": total.verdict.value,
+        "first": first_seed,
+        "kept": result.kept,
+        **sums,
+    }
+    if result.corpus:
+        document["corpus_file"] = asdict(result.corpus)
+    return document

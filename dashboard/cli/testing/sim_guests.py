@@ -1,6 +1,6 @@
 """What the verbs of `raftdeck sim` do with `--bin`."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, get_args
@@ -11,7 +11,7 @@ from click.core import ParameterSource
 from cluster.common.exits import UsageError
 from cluster.testing.chaos.plan.request import CLIENTS_MAX, Overrides, TestRequest
 from cluster.testing.chaos.scenario.kinds import GuestKind
-from cluster.testing.check.finding import Verdict
+from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -19,27 +19,25 @@ from dashboard.cli.common.workloads import NameOrFile
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.testing.sim.campaigns.campaign import SeedFailure
     from cluster.testing.sim.campaigns.programs import GuestProfile
     from cluster.testing.sim.guests.outcome import GuestOutcome
     from cluster.testing.sim.guests.plan import GuestPlan
 
-_MINIMISE_S: Final = 300.0
 _AS_IN_TEST: Final = "With --bin: see raftdeck test."
-_TRAFFIC: Final = (
+_WORKLOAD_OPTIONS: Final = (
     "rate", "concurrency", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
     "retries",
 )  # fmt: skip
-_OF_PLAN: Final = (
-    "workload", "nodes", "nemesis", "clock_drift", "majority", "ordered_links", *_TRAFFIC,
+_PLAN_OPTIONS: Final = (
+    "workload", "nodes", "nemesis", "clock_drift", "majority", "ordered_links", *_WORKLOAD_OPTIONS,
 )  # fmt: skip
-_OF_OWN_NODE: Final = {
+_BUILT_IN_ONLY: Final = {
     "profile": "choose the cluster with --workload, --nodes and --nemesis",
     "crash_points": "seeds have kills and power cuts anyway",
     "corpus": "raftdeck cannot measure the coverage of your program",
     "resume": "continue a campaign with --seed FIRST",
 }
-_OF_REAL_TIME: Final = {
+_REAL_TIME_ONLY: Final = {
     "--time-limit": "each seed has its own length, so give more --seeds",
     "--test-count": "give --seeds",
     "--latency": "each seed draws its own latencies",
@@ -55,13 +53,15 @@ class GuestOption(click.Option):
 
 
 def _option(*names: str, **settings: Any) -> Any:
+    """Declare an option that needs `--bin`."""
     return click.option(*names, cls=GuestOption, **settings)
 
 
 def _refuse(_: click.Context, option: click.Parameter, value: str | None) -> None:
+    """Explain why an option of `raftdeck test` does not apply to the simulator."""
     if value is not None:
         flag = option.opts[0]
-        raise click.UsageError(f"{flag} is for raftdeck test; {_OF_REAL_TIME[flag]}")
+        raise click.UsageError(f"{flag} is for raftdeck test; {_REAL_TIME_ONLY[flag]}")
 
 
 program_options: Final = all_of(
@@ -120,7 +120,7 @@ program_options: Final = all_of(
     _option("--retries", is_flag=True, default=None, help=_AS_IN_TEST),
     *(
         _option(flag, hidden=True, expose_value=False, callback=_refuse, help=why)
-        for flag, why in _OF_REAL_TIME.items()
+        for flag, why in _REAL_TIME_ONLY.items()
     ),
 )
 log_options: Final = all_of(
@@ -147,26 +147,23 @@ debugger_options: Final = all_of(
 
 
 def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
-    """Return what `program_options` say; None without `--bin`. Raises `UsageError`."""
+    """Return the user's program and its workload from `program_options`; None without `--bin`. Raises `UsageError`."""
     context = click.get_current_context()
-    flags: list[str] = []
-    for option in context.command.params:
-        name, flag = option.name or "", option.opts[0]
-        if context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
-            continue
-        if options["program"] is None:
-            if isinstance(option, GuestOption):
-                raise UsageError(f"{flag} is for your own node; name it with --bin")
-        elif name in _OF_OWN_NODE and isinstance(option, click.Option):
-            raise UsageError(f"{flag} cannot be used with --bin; {_OF_OWN_NODE[name]}")
-        elif name in _OF_PLAN:
-            flags += [flag] if options[name] is True else [flag, str(options[name])]
+    typed_options = [
+        option
+        for option in context.command.params
+        if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
+    ]
     if options["program"] is None:
+        for option in typed_options:
+            if isinstance(option, GuestOption):
+                raise UsageError(f"{option.opts[0]} is for your own node; name it with --bin")
         return None
     from cluster.testing.sim.campaigns.programs import GuestProfile
     from cluster.testing.sim.guests.choice import adapted
     from cluster.testing.sim.guests.processes import command_for
 
+    flags = _replay_flags(typed_options, options)
     words = (options["program"], *context.meta.get(NODE_ARGUMENTS, ()))
     nemesis = options["nemesis"]
     profile = GuestProfile(
@@ -176,7 +173,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         _traffic(options, words),
         options["nodes"],
         None if nemesis is None else _nemesis(nemesis),
-        tuple(flags),
+        flags,
         clock_drift=options["clock_drift"] or 0,
         majority=options["majority"],
         ordered_links=options["ordered_links"],
@@ -184,11 +181,30 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
     return replace(profile, command=adapted(profile.command, note))
 
 
+def _replay_flags(
+    typed_options: Sequence[click.Parameter], values: Mapping[str, Any]
+) -> tuple[str, ...]:
+    """Return the flags that a replay needs to draw the same plan. Raises `UsageError` for one that `--bin` excludes."""
+    flags: list[str] = []
+    for option in typed_options:
+        name = option.name or ""
+        flag = option.opts[0]
+        if name in _BUILT_IN_ONLY and isinstance(option, click.Option):
+            raise UsageError(f"{flag} cannot be used with --bin; {_BUILT_IN_ONLY[name]}")
+        if name in _PLAN_OPTIONS:
+            flags.append(flag)
+            if values[name] is not True:  # a switch has no value
+                flags.append(str(values[name]))
+    return tuple(flags)
+
+
 def _words(text: str) -> tuple[str, ...]:
+    """Split a list at commas and spaces."""
     return tuple(text.replace(",", " ").split())
 
 
 def _nemesis(text: str) -> tuple[str, ...]:
+    """Return the names of the faults in `--nemesis`. Raises `UsageError`."""
     if (names := _words(text)) == ("none",):
         return ()
     if not names or "none" in names:
@@ -200,125 +216,91 @@ def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, An
     """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
     from cluster.testing.chaos.plan.planning import plan_test
 
-    given = {name: options[name] for name in _TRAFFIC if options[name] is not None}
+    given = {name: options[name] for name in _WORKLOAD_OPTIONS if options[name] is not None}
     if "consistency_models" in given:
         given["consistency_models"] = _words(given["consistency_models"])
     overrides = Overrides(kind=options["workload"], nodes=options["nodes"], **given)
-    if (text := overrides.concurrency) is not None:
-        count, each = text.removesuffix("n"), (overrides.nodes or 0) if text.endswith("n") else 1
-        if not (count.isdecimal() and 1 <= int(count[:9]) * each <= CLIENTS_MAX):
-            raise UsageError(
-                f"--concurrency {text}: give 1 to {CLIENTS_MAX} clients; a number per node, as 2n, needs --nodes"
-            )
+    if overrides.concurrency is not None:
+        _check_concurrency(overrides.concurrency, overrides.nodes)
     plan = plan_test(TestRequest(overrides=overrides, bin=command, is_simulated=True))
     return {name: getattr(plan.scenario.workload, name) for name in given}
 
 
-def headline(failure: SeedFailure, *, has_story: bool = True) -> str:
-    """Return a failure without its evidence, if a story or a replay can give that.
-
-    Without a story, a crash keeps the program's last output.
-    """
-    from cluster.testing.sim.campaigns.programs import can_shrink
-
-    first = failure.text.partition("\n")[0]
-    is_told_later = can_shrink(failure) and (has_story or failure.kind != "no crash")
-    return str(replace(failure, text=first) if is_told_later else failure)
-
-
-def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
-    """Run a plan in fresh processes, and a second time if it fails."""
-    from cluster.testing.sim.campaigns.programs import confirmed
-
-    run = profile.run_fresh(plan)
-    run = confirmed(profile, plan, run) if run.failure else run
-    idle = [name for name in profile.nemesis or () if name not in run.exercised.effects]
-    if idle and not run.failure:
-        run.warnings.append(f"--nemesis {','.join(idle)} had no effect in this seed")
-    for warning in run.warnings:
-        note(f"warning: {warning}")
-    for text in run.exercised.notes:
-        note(text)
-    return run
+def _check_concurrency(text: str, nodes: int | None) -> None:
+    """Raise `UsageError` unless `--concurrency`, such as 6 or 2n, gives a valid number of clients."""
+    digits = text.removesuffix("n")
+    # Nine digits already exceed the limit, and `int` refuses thousands of them.
+    clients = int(digits[:9]) if digits.isdecimal() else 0
+    if text.endswith("n"):
+        clients *= nodes or 0
+    if not 1 <= clients <= CLIENTS_MAX:
+        raise UsageError(
+            f"--concurrency {text}: give 1 to {CLIENTS_MAX} clients; a number per node, as 2n, needs --nodes"
+        )
 
 
-def run_debugged(profile: GuestProfile, plan: GuestPlan, attach: str | None) -> GuestOutcome:
-    """Run a plan under a debugger, only once. Raises `UsageError`."""
-    from cluster.external.maelstrom.wire import guest_numbers
-    from cluster.testing.sim.guests.debugger import DebuggedProcesses
-    from cluster.testing.sim.guests.world import run_guest
-
-    numbers = guest_numbers(plan.nodes)
-    if attach is not None and attach not in numbers:
-        raise UsageError(f"--attach {attach}: give one of this run's nodes: {', '.join(numbers)}")
-    with DebuggedProcesses(profile.command, numbers.get(attach or "")) as processes:
-        run = run_guest(plan, processes, journal=True)
-    for text in run.exercised.notes:
-        note(text)
-    return run
-
-
-def verdict_of(run: GuestOutcome) -> Verdict:
-    """Return the verdict of one run."""
-    return Verdict.FAIL if run.failure else Verdict.UNKNOWN if run.unknown else Verdict.PASS
-
-
-def tell(
+def _print_run(
     profile: GuestProfile,
     plan: GuestPlan,
     run: GuestOutcome,
     story: list[str],
-    document: dict[str, Any] | None,
+    json_fields: Mapping[str, object] | None,
 ) -> int:
-    """Print a story, or with further fields the JSON of its run. Return the exit code."""
-    if document is None:
+    """Print the story of a run, and return the exit code. With `json_fields`, print a JSON document that has them."""
+    from cluster.testing.sim.campaigns.guest_run import verdict_of
+
+    verdict = verdict_of(run)
+    if json_fields is None:
         click.echo("\n".join(story))
     else:
-        head = {"schema": "raftdeck.sim-run/1", "verdict": verdict_of(run).value}
-        outcome = asdict(profile.result(plan.seed, run))
-        print_json(head | document | {"outcome": outcome, "story": story})
-    return verdict_of(run).exit_code
+        print_json(
+            {
+                "schema": "raftdeck.sim-run/1",
+                "verdict": verdict.value,
+                **json_fields,
+                "outcome": asdict(profile.result(plan.seed, run)),
+                "story": story,
+            }
+        )
+    return verdict.exit_code
 
 
 def replay(
     profile: GuestProfile,
     plan: GuestPlan,
-    logs: list[str],
-    document: dict[str, Any] | None,
-    run_plan: Callable[[GuestProfile, GuestPlan], GuestOutcome] = run_once,
+    options: Mapping[str, Any],
+    json_fields: Mapping[str, object] | None,
 ) -> int:
-    """Run `sim replay`."""
+    """Run a plan again, perhaps under a debugger, and print all its events. Return the exit code."""
+    from cluster.testing.sim.campaigns.guest_run import run_debugged, run_once
     from cluster.testing.sim.guests.story import whole_story
 
-    run = run_plan(profile, plan)
-    return tell(profile, plan, run, whole_story(plan, run, logs), document)
+    if options["debugger"] or options["attach"] is not None:
+        run = run_debugged(profile, plan, options["attach"], note)
+    else:
+        run = run_once(profile, plan, note)
+    return _print_run(profile, plan, run, whole_story(plan, run, logged(options)), json_fields)
 
 
 def minimise(
-    profile: GuestProfile, plan: GuestPlan, out: Path, document: dict[str, Any] | None
+    profile: GuestProfile, plan: GuestPlan, out: Path, json_fields: Mapping[str, object] | None
 ) -> int:
-    """Run `sim minimise`."""
-    from cluster.testing.sim.campaigns.artefacts import keep_guest
-    from cluster.testing.sim.campaigns.campaign import SeedFailure
-    from cluster.testing.sim.guests.story import ending
+    """Shrink a failing plan, and print the story of the result. Return the exit code."""
+    from cluster.testing.sim.campaigns.guest_run import minimise_failure
 
-    run = run_once(profile, plan)
-    failure = profile.result(plan.seed, run)
-    kept, story = (
-        keep_guest(out, profile, plan, failure, note, seconds=_MINIMISE_S)
-        if isinstance(failure, SeedFailure)
-        else ([], [])
-    )
-    story = story or [ending(run), "there is nothing to shrink"]
-    return tell(profile, plan, run, story, document and document | {"kept": kept})
+    minimised = minimise_failure(profile, plan, out, note)
+    if json_fields is not None:
+        json_fields = {**json_fields, "kept": minimised.kept}
+    return _print_run(profile, plan, minimised.run, minimised.story, json_fields)
 
 
 def record(profile: GuestProfile, plan: GuestPlan, directory: Path) -> int:
-    """Run a plan and record it."""
+    """Run a plan, and write its recording for the dashboard. Return the exit code."""
+    from cluster.testing.sim.campaigns.guest_run import run_once, verdict_of
     from cluster.testing.sim.guests.story import ending
     from cluster.testing.sim.record_guests import record_guest_run
 
-    run = run_once(profile, plan)
+    run = run_once(profile, plan, note)
     with file_errors(directory):
         record_guest_run(plan, run, directory)
     note(ending(run))

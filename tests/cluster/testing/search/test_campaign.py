@@ -19,8 +19,8 @@ from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.check.finding import Finding, Judgement, Topic, Verdict
 from cluster.testing.search.draw import draw_run
 from cluster.testing.search.report import NOT_YET, as_document, as_text
+from cluster.testing.search.session import _modification_times
 from cluster.testing.search.state import Point, State, read_state
-from dashboard.cli.testing.searching import _versions
 from tests.support.commands import call_raftdeck
 
 PASSED = Finding("set", Verdict.PASS, "fine")
@@ -264,11 +264,11 @@ def test_a_change_of_a_script_that_the_recipe_names_begins_a_new_search(tmp_path
         'ports = ["client"]\n[[run]]\ncommand = "{python} {recipe_dir}/server.py {listen.client} {recipe_dir}/calls"'
     )
     request = TestRequest(program=NodeProgram.of_server(str(recipe)))
-    before = _versions(request)
+    before = _modification_times(request)
     os.utime(output, (0, 0))
-    assert _versions(request) == before
+    assert _modification_times(request) == before
     os.utime(script, (0, 0))
-    assert _versions(request) != before
+    assert _modification_times(request) != before
 
 
 @pytest.mark.long(3)

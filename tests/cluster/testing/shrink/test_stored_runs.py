@@ -10,7 +10,7 @@ from cluster.testing.chaos.evidence.record import HISTORY, Evidence
 from cluster.testing.chaos.plan import request
 from cluster.testing.chaos.scenario.script import Scenario
 from cluster.testing.check.finding import Finding, Verdict
-from dashboard.cli.testing.shrinking import stored_run
+from cluster.testing.shrink.session import stored_run
 from tests.support.commands import call_raftdeck
 
 

@@ -14,11 +14,12 @@ from wasmtime import wat2wasm
 from cluster.common.exits import Exit
 from cluster.external.maelstrom.program import Command
 from cluster.external.workdir.mirror import Mirror
+from cluster.testing.sim.campaigns.guest_run import run_once
 from cluster.testing.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.testing.sim.guests.choice import adapted
 from cluster.testing.sim.guests.processes import Processes, command_for
 from cluster.testing.sim.guests.world import run_guest
-from dashboard.cli.testing.sim_guests import run_once
+from dashboard.cli.common.output import note
 from tests.cluster.testing.sim.adapted import short, under_adapter
 from tests.support.commands import call_raftdeck
 
@@ -153,7 +154,7 @@ def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
     campaign = run_seeds(profile, [1])
     assert campaign.verdict == "unknown"
     assert "starts with data/state.json from your directory" in campaign.undecided_text
-    replayed = run_once(profile, profile.plan(1))
+    replayed = run_once(profile, profile.plan(1), note)
     assert (replayed.failure, replayed.unknown in campaign.undecided_text) == (None, True)
     assert Path("data/state.json").read_text() == LEFT_OVER
 

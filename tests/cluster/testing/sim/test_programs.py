@@ -262,7 +262,7 @@ def test_an_error_of_the_system_without_a_file_names_none(monkeypatch):
     def refuse(*_, **__):
         raise OSError(24, "Too many open files")
 
-    monkeypatch.setattr("cluster.testing.sim.campaigns.parallel.run_task", refuse)
+    monkeypatch.setattr("cluster.testing.sim.campaigns.run.run_task", refuse)
     answer = sim("", "run", "--jobs=1")
     assert answer.returncode == Exit.UNFIT
     assert "Too many open files; run it again with --debug" in answer.stderr
