@@ -19,40 +19,67 @@ from dashboard.cli.common.options import CLUSTER_SETTING
 _ADVICE: Final = re.compile(
     r"\braftdeck ([a-z-]+(?: (?!raftdeck)[a-z][a-z-]*){0,2})(?=([^;`)&\n]*))"
 )
-_COMPLETE: Final = {"-c", "--cluster", "--name", "--data", "--replay", "--help"}
+"""Group 1 is the verb, up to three words. Group 2 is the rest of the advised command."""
+_NEEDS_NO_CLUSTER: Final = {"-c", "--cluster", "--name", "--data", "--replay", "--help"}
 
 
 def addressed(text: str, cluster: str, ctx: click.Context) -> str:
-    """Add `cluster`, a name or a data directory, to the advised commands. `ctx` is that of the present verb."""
-    known, place = known_clusters(), os.path.realpath(os.path.expanduser(cluster))
-    same = (x for x in known if cluster == x[0] or place == os.path.realpath(x[1]))
-    name, data_dir = next(same, (cluster, Path(place) if os.path.isdir(place) else None))
-    preset = os.environ.get(CLUSTER_SETTING.variable) or (ctx.default_map or {}).get("cluster")
-    running = [run.name for run in list_runs() if run.alive]
-    implied = [preset] if preset else running or [each for each, _ in known]
-    choice = "" if implied in ([name], [cluster]) else f" --cluster {shlex.quote(cluster)}"
+    """Add `cluster`, a name or a data directory, to the commands that a message advises.
 
-    def complete(found: re.Match[str]) -> str:
-        words, rest = found[1].split(), found[2].split()
-        if _COMPLETE.intersection(rest) or (words[0] == "dash" and name in (words + rest)[1:2]):
-            return found[0]
+    `ctx` is the context of the running verb.
+    """
+    name, data_dir = _identify(cluster)
+    is_default = _default_clusters(ctx) in ([name], [cluster])
+
+    def complete(advice: re.Match[str]) -> str:
+        words = advice[1].split()
+        arguments = advice[2].split()
+        is_dash_with_name = words[0] == "dash" and (words + arguments)[1:2] == [name]
+        if is_dash_with_name or _NEEDS_NO_CLUSTER.intersection(arguments):
+            return advice[0]
         if words[0] == "up":
-            length, option = 1, options_to_start(data_dir) if data_dir else ""
+            verb_words = ["up"]
+            option = options_to_start(data_dir) if data_dir else ""
+        elif not is_default and (verb_words := _verb_with_cluster(words, ctx)):
+            option = f" --cluster {shlex.quote(cluster)}"
         else:
-            length, option = _verb_with_cluster(words, ctx) if choice else 0, choice
-        verb = " ".join(["raftdeck", *words[:length]])
-        return verb + option + found[0].removeprefix(verb) if length else found[0]
+            return advice[0]
+        verb = " ".join(["raftdeck", *verb_words])
+        return verb + option + advice[0].removeprefix(verb)
 
     return _ADVICE.sub(complete, text)
 
 
-def _verb_with_cluster(words: list[str], ctx: click.Context) -> int:
-    """Return how many of the first words name a verb that has the setting `cluster`; otherwise 0."""
-    command, length = ctx.find_root().command, 0
+def _identify(cluster: str) -> tuple[str, Path | None]:
+    """Return the name and the data directory of a cluster that is given by either of them."""
+    path = os.path.realpath(os.path.expanduser(cluster))
+    for name, data_dir in known_clusters():
+        if cluster == name or path == os.path.realpath(data_dir):
+            return name, data_dir
+    return cluster, Path(path) if os.path.isdir(path) else None
+
+
+def _default_clusters(ctx: click.Context) -> list[str]:
+    """Return the clusters that a command without `--cluster` would choose from."""
+    configured = os.environ.get(CLUSTER_SETTING.variable) or (ctx.default_map or {}).get("cluster")
+    if configured:
+        return [configured]
+    running = [run.name for run in list_runs() if run.alive]
+    return running or [name for name, _ in known_clusters()]
+
+
+def _verb_with_cluster(words: list[str], ctx: click.Context) -> list[str]:
+    """Return the leading words that name a verb with the option `--cluster`; empty if they name none."""
+    command: click.Command | None = ctx.find_root().command
+    used = 0
     while isinstance(command, click.Group):
-        named = command.get_command(ctx, words[length]) if words[length:] else None
-        length += named is not None
-        if not (inner := named or command.commands.get(getattr(command, "default", ""))):
-            return 0
-        command = inner
-    return length if any(x.envvar == CLUSTER_SETTING.variable for x in command.params) else 0
+        group = command
+        command = group.get_command(ctx, words[used]) if used < len(words) else None
+        if command is not None:
+            used += 1
+        else:
+            command = group.commands.get(getattr(group, "default", ""))
+    if command is None:
+        return []
+    takes_cluster = any(option.envvar == CLUSTER_SETTING.variable for option in command.params)
+    return words[:used] if takes_cluster else []

@@ -13,19 +13,19 @@ if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster
 
 ASK_S: Final = 2.0
-"""The supervisor answers in a ms, on a busy machine later; a verb whose time is over waits no longer."""
+"""How long to wait for the supervisor when its answer only improves a message. It usually answers within 1 ms."""
 
 
 def attach(cluster: str | None) -> LocalCluster:
-    """Connect to the cluster that `--cluster` names; closed when the verb ends."""
+    """Connect to the cluster that `--cluster` names. The connection is closed when the verb ends."""
     from cluster.emulator.local import STEP_VARIABLE, LocalCluster
 
-    found = LocalCluster.attach(cluster)
-    advise_on(found.run_dir.name)
+    connection = LocalCluster.attach(cluster)
+    advise_on(connection.run_dir.name)
     context = click.get_current_context()
-    context.call_on_close(found.close)
-    context.with_resource(found.as_step(os.environ.get(STEP_VARIABLE, "")))
-    return found
+    context.call_on_close(connection.close)
+    context.with_resource(connection.as_step(os.environ.get(STEP_VARIABLE, "")))
+    return connection
 
 
 def only_cluster() -> str:
@@ -37,16 +37,17 @@ def only_cluster() -> str:
     names = running or [name for name, _ in known_clusters()]
     if len(names) == 1:
         return names[0]
-    remedy = f"choose one of {', '.join(sorted(names))} with --cluster" if names else how_to_begin()
-    problem = "there are several clusters" if names else "there is no cluster"
-    raise CommandError(Exit.NO_CLUSTER, f"{problem}; {remedy}")
+    if not names:
+        raise CommandError(Exit.NO_CLUSTER, f"there is no cluster; {how_to_begin()}")
+    remedy = f"choose one of {', '.join(sorted(names))} with --cluster"
+    raise CommandError(Exit.NO_CLUSTER, f"there are several clusters; {remedy}")
 
 
 def why_no_quorum(cluster: LocalCluster, error: str) -> str:
-    """Return why no leader answered: too few nodes run, says the supervisor; else the client's word."""
+    """Explain why no leader answered: with the supervisor's diagnosis if possible, else with the client's `error`."""
     from cluster.emulator.status.tables import lost_quorum, obstacles
 
-    with contextlib.suppress(CommandError):  # it is busy, or gone: the client's word has to do
+    with contextlib.suppress(CommandError):  # the supervisor is busy or gone
         frame = cluster.last_frame(ASK_S)
         if (lost := lost_quorum(frame)) is not None:
             return lost

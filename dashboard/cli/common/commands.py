@@ -49,9 +49,10 @@ class _Documented(click.Command):
 
     @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write those commands after the example."""
+        """After the example, list the `raftdeck docs` command for each page that the help names."""
         super().format_epilog(ctx, formatter)
-        texts = [self.help, *(x.help for x in self.params if isinstance(x, click.Option))]
+        texts = [self.help]
+        texts += [option.help for option in self.params if isinstance(option, click.Option)]
         if commands := reading_commands(" ".join(filter(None, texts))):
             with formatter.section("To read the pages named above"):
                 for command in commands:
@@ -59,7 +60,7 @@ class _Documented(click.Command):
 
 
 class LazyGroup(_Documented, click.Group):
-    """A group that suggests a verb when given a wrong one, and imports those in its table late."""
+    """A group that imports each verb only when it is needed, and suggests a verb for a mistyped one."""
 
     def __init__(
         self,
@@ -74,6 +75,7 @@ class LazyGroup(_Documented, click.Group):
         self.default = default
 
     def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
+        """Tell whether the arguments begin with an option, a path or a cluster instead of a verb."""
         from cluster.common.files.known import known_clusters
 
         if not args:
@@ -90,18 +92,20 @@ class LazyGroup(_Documented, click.Group):
 
     @override
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import a verb."""
-        found = self.verbs.get(cmd_name)
-        if found is None:
+        """Return the verb with this name, and import its module if necessary."""
+        lazy_verb = self.verbs.get(cmd_name)
+        if lazy_verb is None:
             return super().get_command(ctx, cmd_name)
-        name = _CLI + found.module if found.module[0] == "." else found.module
+        module_name = _CLI + lazy_verb.module if lazy_verb.module[0] == "." else lazy_verb.module
         try:
-            module = importlib.import_module(name)
+            module = importlib.import_module(module_name)
         except ModuleNotFoundError as error:
-            if error.name != name:
+            if error.name != module_name:
                 raise
-            raise CommandError(Exit.UNFIT, f"{cmd_name}: this installation has no {name}") from None
-        command = getattr(module, found.attribute)
+            raise CommandError(
+                Exit.UNFIT, f"{cmd_name}: this installation has no {module_name}"
+            ) from None
+        command = getattr(module, lazy_verb.attribute)
         assert isinstance(command, click.Command)
         return command
 
@@ -110,8 +114,8 @@ class LazyGroup(_Documented, click.Group):
         """List the verbs without importing one."""
         sections: dict[str, list[tuple[str, str]]] = {}
         width = max(map(len, self.list_commands(ctx)))
-        for name, found in self.verbs.items():
-            sections.setdefault(found.section, []).append((name.ljust(width), found.help))
+        for name, lazy_verb in self.verbs.items():
+            sections.setdefault(lazy_verb.section, []).append((name.ljust(width), lazy_verb.help))
         for name, command in sorted(self.commands.items()):
             if name not in self.verbs and not command.hidden:
                 sections.setdefault("Verbs", []).append((name, command.get_short_help_str(80)))
@@ -125,9 +129,11 @@ class LazyGroup(_Documented, click.Group):
         if not self.verbs or incomplete.startswith("-"):
             return super().shell_complete(ctx, incomplete)
         helps = {name: command.get_short_help_str(80) for name, command in self.commands.items()}
-        helps |= {name: found.help for name, found in self.verbs.items()}
+        helps |= {name: lazy_verb.help for name, lazy_verb in self.verbs.items()}
         return [
-            CompletionItem(n, help=text) for n, text in helps.items() if n.startswith(incomplete)
+            CompletionItem(name, help=text)
+            for name, text in helps.items()
+            if name.startswith(incomplete)
         ]
 
     @override
@@ -136,27 +142,31 @@ class LazyGroup(_Documented, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find a verb; a wrong one gets a suggestion. A group without a verb is an alias of its default."""
         name = args[0]
-        is_wrong = not name.startswith("-") and name not in self.list_commands(ctx)
-        if is_wrong and not ctx.resilient_parsing:  # Tab prints no errors
+        is_unknown = not name.startswith("-") and name not in self.list_commands(ctx)
+        if is_unknown and not ctx.resilient_parsing:  # Tab prints no errors
             raise click.UsageError(f"unknown command {name!r}; {self._advice(ctx, args)}", ctx)
-        found, command, rest = super().resolve_command(ctx, args)
+        full_name, command, rest = super().resolve_command(ctx, args)
         if isinstance(command, LazyGroup) and command.default and command._lacks_verb(ctx, rest):
-            found, command = f"{name} {command.default}", command.commands[command.default]
-        return found, command, rest
+            full_name = f"{name} {command.default}"
+            command = command.commands[command.default]
+        return full_name, command, rest
 
     def _advice(self, ctx: click.Context, args: list[str]) -> str:
+        """Return the hint after an unknown verb: similar commands, or else where to find all of them."""
         from dashboard.cli.common.guesses import suggestions
 
-        path, program = path_of(ctx), ctx.find_root().info_name
-        below = [f"{path} {name}".strip() for name in _commands_below(self, ctx)]
-        if found := suggestions(path, args, below):
-            return "did you mean: " + " or ".join(f"{program} {name}" for name in found)
+        path = path_of(ctx)
+        program = ctx.find_root().info_name
+        commands = [f"{path} {name}".strip() for name in _commands_below(self, ctx)]
+        if similar := suggestions(path, args, commands):
+            return "did you mean: " + " or ".join(f"{program} {name}" for name in similar)
         if not path:
             return f"list the commands with: {program} --help"
         return f"choose from: {', '.join(self.list_commands(ctx))}"
 
 
 def _commands_below(group: click.Group, ctx: click.Context) -> Iterator[str]:
+    """Yield the names of all commands in a group and its subgroups, such as "node" and "node kill"."""
     for name in group.list_commands(ctx):
         yield name
         try:
@@ -168,9 +178,9 @@ def _commands_below(group: click.Group, ctx: click.Context) -> Iterator[str]:
 
 
 SECONDS_MAX: Final = 366 * 86_400
-"""A year: the largest number with a point that an option takes. Nearly all of them are seconds."""
+"""A year: the largest float that an option takes. Nearly all of them are seconds."""
 WHOLE_MAX: Final = (1 << 64) - 1
-"""The largest whole number that an option takes: a seed has 64 bits."""
+"""The largest integer that an option takes: a seed has 64 bits."""
 
 
 class Verb(_Documented):
@@ -199,7 +209,7 @@ class Verb(_Documented):
         parent: click.Context | None = None,
         **extra: Any,
     ) -> click.Context:
-        """Put the file's settings below flags and environment."""
+        """Parse the arguments, with defaults from the settings file, and check the range of each number."""
         if extra.get("resilient_parsing"):  # Tab prints no errors
             return super().make_context(info_name, args, parent, **extra)
         state = parent.find_object(State) if parent is not None else None
@@ -211,6 +221,7 @@ class Verb(_Documented):
         return context
 
     def _has_settings(self) -> bool:
+        """Tell whether the settings file can give a value to any option of this verb."""
         from dashboard.cli.common.settings import SETTINGS_BY_NAME
 
         return any(option.name in SETTINGS_BY_NAME for option in self.params)
@@ -223,18 +234,18 @@ class Verb(_Documented):
         args = respelled(path_of(ctx), ctx, args)
         ctx.allow_extra_args = True  # refused below, with a hint
         try:
-            extra = super().parse_args(ctx, list(args))
+            extra_words = super().parse_args(ctx, list(args))
         except click.NoSuchOption as error:
             if re.match(r"-[0-9.]", error.option_name):
                 number = next(word for word in args if word.startswith(error.option_name))
                 hint = f"put -- before a value that begins with a dash: -- {number}"
                 ctx.fail(f"{error.format_message().rstrip('.')}; {hint}")
             raise
-        if extra and not ctx.resilient_parsing:
+        if extra_words and not ctx.resilient_parsing:
             from dashboard.cli.common.guesses import extra_arguments
 
-            ctx.fail(extra_arguments(self, extra))
-        return extra
+            ctx.fail(extra_arguments(self, extra_words))
+        return extra_words
 
     @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -242,26 +253,29 @@ class Verb(_Documented):
         from dashboard.cli.common.option_groups import grouped
 
         for title, options in grouped(path_of(ctx), ctx).items():
+            rows = [option.get_help_record(ctx) for option in options]
             with formatter.section(title):
-                formatter.write_dl([row for x in options if (row := x.get_help_record(ctx))])
+                formatter.write_dl([row for row in rows if row])
 
     @override
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
-        """Also show the argument that stands for an option."""
+        """Return the parts of the usage line, with the optional argument that stands for an option."""
         from dashboard.cli.common.spellings import CLUSTER, extra_argument
 
-        flag = extra_argument(path_of(ctx), self)
-        extra = [] if flag is None else ["[CLUSTER]" if flag in CLUSTER else "[SELECTOR]"]
-        return [*super().collect_usage_pieces(ctx), *extra]
+        pieces = super().collect_usage_pieces(ctx)
+        if flag := extra_argument(path_of(ctx), self):
+            pieces.append("[CLUSTER]" if flag in CLUSTER else "[SELECTOR]")
+        return pieces
 
     @override
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the verb."""
+        """Run the verb, with a progress line unless it needs the terminal itself."""
         from node.system.machine import raise_descriptor_limit
 
         raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
         if (state := ctx.find_object(State)) is not None:
-            state.cluster, state.context = ctx.params.get("cluster"), ctx
+            state.cluster = ctx.params.get("cluster")
+            state.context = ctx
         command = "" if _uses_terminal(ctx.params) else path_of(ctx)
         from dashboard.cli.common import progress  # --help does not need it
 
@@ -273,18 +287,22 @@ def _uses_terminal(given: Mapping[str, Any]) -> bool:
     """Tell whether the options let a verb draw on the terminal, or read from it."""
     if given.get("watch") or given.get("debugger") or given.get("attach") is not None:
         return True
-    return any(getattr(x, "name", x) in ("-", "<stdin>") for x in given.values())
+    # A path or an open file has a `name`; a text stands for itself.
+    names = (getattr(value, "name", value) for value in given.values())
+    return any(name in ("-", "<stdin>") for name in names)
 
 
 def _check_number(context: click.Context, option: click.Parameter) -> None:
+    """Refuse a number that is negative, too large or `nan`."""
     value = context.params.get(option.name or "")
     if isinstance(value, int | float):
-        most = SECONDS_MAX if isinstance(value, float) else WHOLE_MAX
-        if not 0 <= value <= most:  # true of nan, too
-            raise click.BadParameter(f"{value} is not between 0 and {most}.", context, option)
+        maximum = SECONDS_MAX if isinstance(value, float) else WHOLE_MAX
+        if not 0 <= value <= maximum:  # true of nan, too
+            raise click.BadParameter(f"{value} is not between 0 and {maximum}.", context, option)
 
 
 def _epilog(example: str) -> str:
+    """Format the example of a help text. The backspace tells click not to rewrap the lines."""
     return "\b\nExample:\n" + "\n".join(f"  {line}" for line in example.splitlines())
 
 
@@ -304,6 +322,8 @@ def verb_group(
 
 
 def _debug_option[Function: Callable[..., Any]](function: Function) -> Function:
+    """Add `--debug` to a verb."""
+
     def remember(ctx: click.Context, _: click.Parameter, value: bool) -> None:
         if value and (state := ctx.find_object(State)) is not None:
             state.debug = True

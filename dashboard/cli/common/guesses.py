@@ -89,37 +89,54 @@ _VALUES: Final[Mapping[str, tuple[str, ...]]] = {
 
 def extra_arguments(command: click.Command, words: Sequence[str]) -> str:
     """Return the error for arguments that a command does not take, with a hint if there is one."""
-    text = f"Got unexpected extra argument{('s' if len(words) > 1 else '')} ({' '.join(words)})"
-    declared = {flag for each in command.params for flag in each.opts}
-    flags = next((row for shape, row in _VALUES.items() if re.fullmatch(shape, words[0])), ())
-    if found := [f"{flag} {words[0]}" for flag in flags if flag in declared]:
-        return f"{text}; did you mean {' or '.join(found)}?"
-    if "--peer" in flags and "selector" in declared:
-        return f"{text}; separate nodes with commas, as in n1,n2"
-    return text
+    noun = "arguments" if len(words) > 1 else "argument"
+    error = f"Got unexpected extra {noun} ({' '.join(words)})"
+    declared = {flag for parameter in command.params for flag in parameter.opts}
+    likely_flags = _flags_for_value(words[0])
+    if hints := [f"{flag} {words[0]}" for flag in likely_flags if flag in declared]:
+        return f"{error}; did you mean {' or '.join(hints)}?"
+    if "--peer" in likely_flags and "selector" in declared:
+        return f"{error}; separate nodes with commas, as in n1,n2"
+    return error
+
+
+def _flags_for_value(value: str) -> tuple[str, ...]:
+    """Return the options that take a value of this shape, the likeliest first."""
+    for pattern, flags in _VALUES.items():
+        if re.fullmatch(pattern, value):
+            return flags
+    return ()
 
 
 def known_guesses(group: str, words: Sequence[str]) -> list[str]:
-    """Return the commands that the table has for the words after a group ("" or "kv lease")."""
+    """Return the commands that `_GUESSES` has for the words after a group, such as "" or "kv lease".
+
+    Two words are tried before one. Kafka's `kafka-topics.sh --list` counts as `topics list`.
+    """
     first = words[0].lower().removeprefix("kafka-").removesuffix(".sh")
-    second = [word.lstrip("-") for word in words[1:2]]
-    for typed in ([first, *second], [first]):
-        line = " ".join([*group.split(), *typed])
-        if found := [name for name, guesses in _GUESSES.items() if line in guesses.split(", ")]:
-            return found
+    attempts = [[first, words[1].lstrip("-")], [first]] if len(words) > 1 else [[first]]
+    for attempt in attempts:
+        line = " ".join([*group.split(), *attempt])
+        if commands := [name for name, guesses in _GUESSES.items() if line in guesses.split(", ")]:
+            return commands
     return []
 
 
 def suggestions(group: str, words: Sequence[str], commands: Collection[str]) -> list[str]:
-    """Return the commands that a wrong verb may stand for. `commands`: all of them, as "node kill"."""
+    """Return the commands that an unknown verb may stand for. `commands` has all of them, as "node kill"."""
     word = words[0].lower()
     prefix = f"{group} " if group else ""
     siblings = [name.rpartition(" ")[2] for name in commands if name.rpartition(" ")[0] == group]
-    found = known_guesses(group, words)
-    if not found and (same := word if word in siblings else _LAST_WORDS.get(word)) in siblings:
-        return [f"{prefix}{same}"]
-    if found == known_guesses(group, words[:1]):  # the second word told nothing more
-        found += [n for n in commands if n.startswith(prefix) and n.endswith(f" {word}")]
-    if not found and (near := nearest(word, siblings)):
-        found = [prefix + near]
-    return list(dict.fromkeys(found))[:SUGGESTIONS_MAX]
+    candidates = known_guesses(group, words)
+    # The verb is right but for its case, or it is a common synonym, as "list" for "ls".
+    synonym = word if word in siblings else _LAST_WORDS.get(word)
+    if not candidates and synonym in siblings:
+        return [f"{prefix}{synonym}"]
+    # Add verbs of this name in subgroups, unless the second word has narrowed the choice.
+    if candidates == known_guesses(group, words[:1]):
+        candidates += [
+            name for name in commands if name.startswith(prefix) and name.endswith(f" {word}")
+        ]
+    if not candidates and (corrected := nearest(word, siblings)):
+        candidates = [prefix + corrected]
+    return list(dict.fromkeys(candidates))[:SUGGESTIONS_MAX]

@@ -47,36 +47,44 @@ def read_concurrency(_: click.Context, __: click.Parameter, text: str | None) ->
 
 
 def read_nodes(ctx: click.Context, option: click.Parameter, texts: Sequence[str]) -> int | None:
-    """Return the number of nodes. As in Maelstrom, they can be named instead, and a number wins."""
-    lists = [text for text in texts if re.fullmatch(rf"{_NAME}(, *{_NAME})*", text)]
-    names = [name.strip() for text in lists for name in text.split(",")]
-    numbers = [text for text in texts if text not in lists]
-    if len(names) == 1 and names[0].isalpha():  # more likely a number in words
+    """Return the number of nodes from `--nodes`.
+
+    As in Maelstrom, the option may list names instead, which are counted. A number takes precedence over names.
+    """
+    if not texts:
+        return None
+    name_lists = [text for text in texts if re.fullmatch(rf"{_NAME}(, *{_NAME})*", text)]
+    names = [name.strip() for text in name_lists for name in text.split(",")]
+    numbers = [text for text in texts if text not in name_lists]
+    if len(names) == 1 and names[0].isalpha():  # probably "three", which is refused as a number
         numbers += names
     if len(set(names)) < len(names):
         raise click.BadParameter(f"{','.join(names)} names a node twice.")
-    if not texts:
-        return None
-    given: Any = numbers[-1] if numbers else len(names)
-    count: int = click.IntRange(1, GUESTS_MAX).convert(given, option, ctx)
+    unchecked_count: Any = numbers[-1] if numbers else len(names)
+    count: int = click.IntRange(1, GUESTS_MAX).convert(unchecked_count, option, ctx)
     if names and not ctx.resilient_parsing:
-        note(
-            f"the cluster has {count} node{('s' if count > 1 else '')}; raftdeck chooses the names"
-        )
+        noun = "nodes" if count > 1 else "node"
+        note(f"the cluster has {count} {noun}; raftdeck chooses the names")
     return count
 
 
 def _words(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, ...] | None:
+    """Split the value of an option at commas and spaces."""
     return None if text is None else tuple(text.replace(",", " ").split())
 
 
-def _nemeses(ctx: click.Context, option: click.Parameter, text: str | None) -> object:
+def _nemeses(
+    ctx: click.Context, option: click.Parameter, text: str | None
+) -> tuple[str, ...] | None:
+    """Return the faults in `--nemesis`. The plan checks their names, because a recipe may declare more."""
     words = _words(ctx, option, text)
-    # The plan checks the words, because a recipe may declare further ones.
-    return words and tuple(word for word in words if word != "none")
+    if words is None:
+        return None
+    return tuple(word for word in words if word != "none")
 
 
 def _share(_: click.Context, __: click.Parameter, text: str | None) -> float | None:
+    """Parse `--availability`: a fraction from 0 to 1, or "total" for 1."""
     if text is None:
         return None
     if text == "total":
@@ -216,14 +224,14 @@ def command_of(given: Mapping[str, Any]) -> list[str] | None:
         return [given["program"], *context.meta.get(NODE_ARGUMENTS, ())]
     for option in context.command.params:
         value = given.get(option.name or "")
-        if option.name in _NEED_BIN and value is not None and value is not False:
-            if option.name not in _NEED_BIN_OR_CLIENT:
-                raise UsageError(f"{option.opts[0]} is for your own node; name it with --bin")
-            if given.get("client") is None:
-                raise UsageError(
-                    f"{option.opts[0]} is for your own node; name it with --bin."
-                    " For a real server, name your client with --client"
-                )
+        is_given = value is not None and value is not False
+        if not is_given or option.name not in _NEED_BIN:
+            continue
+        error = f"{option.opts[0]} is for your own node; name it with --bin"
+        if option.name not in _NEED_BIN_OR_CLIENT:
+            raise UsageError(error)
+        if given.get("client") is None:
+            raise UsageError(f"{error}. For a real server, name your client with --client")
     return None
 
 
@@ -234,12 +242,15 @@ def misplaced(program: str, word: str, read_as: str) -> str:
 
 
 def logged(given: Mapping[str, Any]) -> list[str]:
-    """Return what the `--log-…` flags ask for."""
+    """Return the logs that the `--log-…` flags turn on, such as "stderr"."""
     return [name for name in _LOGS if given[f"log_{name.replace('-', '_')}"]]
 
 
 def take_program(settings: dict[str, Any]) -> NodeProgram | None:
-    """Replace `--bin` among the settings of `up` by what a `ClusterSpec` takes. Raises `UsageError`."""
+    """Remove `--bin` from the settings of `up`, and return its program; None without it.
+
+    With a program, the settings are changed to describe a cluster of the user's own nodes. Raises `UsageError`.
+    """
     if settings["workload_rate"] and not settings["workload"]:
         raise UsageError("--rate sets the rate of a workload; name one with --bin and --workload")
     command = command_of(settings)
@@ -248,7 +259,8 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
         return None
     from cluster.emulator.supervisor.children.processes import NodeProgram
 
-    if "." in (name := settings["name"] or "") and os.path.isfile(name):
+    name = settings["name"] or ""
+    if "." in name and os.path.isfile(name):  # as in `--bin python3 my_node.py`
         raise UsageError(misplaced(command[0], name, "the name of the cluster"))
     settings |= {"guests": True, "workload": settings["workload"] or ""}
     return NodeProgram.of_guest(command)
@@ -256,6 +268,11 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
 
 def overrides_of(given: Mapping[str, Any]) -> Overrides:
     """Return those options of a verb that replace keys of a scenario."""
-    names = (one.name for one in fields(Overrides))
-    values: dict[str, Any] = {name: given.get(_OPTIONS.get(name, name)) for name in names}
-    return Overrides(**values | {name: given.get(f"given_{name}") for name in OF_HARDWARE})
+    values: dict[str, Any] = {}
+    for field in fields(Overrides):
+        if field.name in OF_HARDWARE:
+            option = f"given_{field.name}"  # see `settings.hardware_options`
+        else:
+            option = _OPTIONS.get(field.name, field.name)
+        values[field.name] = given.get(option)
+    return Overrides(**values)

@@ -12,6 +12,9 @@ def reading_commands(text: str) -> list[str]:
 
 
 def with_reading_commands(error: str) -> str:
-    """Replace each page in parentheses with its command, and append the commands of the others."""
+    """Tell the reader of an error how to open the pages of the manual that it names.
+
+    A page in parentheses is replaced by its `raftdeck docs` command. For other pages, that command is appended.
+    """
     error = re.sub(rf"\({_PAGE}\)", r"(raftdeck docs \1)", error)
     return error + "".join(f" ({command})" for command in reading_commands(error))

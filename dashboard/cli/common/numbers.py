@@ -26,14 +26,15 @@ class _WithUnits(click.ParamType):  # type: ignore[type-arg]  # click 8.1 has no
 
     @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Convert a text such as "5ms" to a bare number, and let click check its range."""
         if isinstance(value, str) and param is not None:
-            value = _number(
-                int if isinstance(self, click.types.IntParamType) else float, value, param
-            )
+            kind = int if isinstance(self, click.types.IntParamType) else float
+            value = _number(kind, value, param)
         return super().convert(value, param, ctx)
 
 
 def _number(kind: type[int | float], value: str, parameter: click.Parameter) -> float:
+    """Parse a number with or without a unit, and return it in the unit of the option."""
     unit = unit_of(parameter)
     try:
         if unit.endswith("/s"):

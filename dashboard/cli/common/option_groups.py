@@ -130,11 +130,16 @@ def is_everywhere(option: click.Option) -> bool:
 
 def grouped(path: str, context: click.Context) -> dict[str, list[click.Option]]:
     """Return the visible options of a verb by title, in the order of its help. `path`: "sim run"."""
-    options = [x for x in context.command.get_params(context) if isinstance(x, click.Option)]
-    rest = sorted((x for x in options if not x.hidden), key=is_everywhere)
+    parameters = context.command.get_params(context)
+    visible = [
+        option for option in parameters if isinstance(option, click.Option) and not option.hidden
+    ]
+    ungrouped = sorted(visible, key=is_everywhere)
     groups = {}
     for title, flags in GROUPS.get(path, {}).items():
-        groups[title] = [x for flag in flags.split() for x in rest if flag in x.opts]
-        rest = [x for x in rest if x not in groups[title]]
-    groups[OTHER if groups else "Options"] = rest
-    return {title: found for title, found in groups.items() if found}
+        members = [option for flag in flags.split() for option in ungrouped if flag in option.opts]
+        groups[title] = members
+        ungrouped = [option for option in ungrouped if option not in members]
+    last_title = OTHER if groups else "Options"
+    groups[last_title] = ungrouped
+    return {title: members for title, members in groups.items() if members}

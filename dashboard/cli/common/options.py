@@ -30,7 +30,7 @@ def all_of(*options: Decorator) -> Decorator:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One setting. `default` is what happens without it, for people; None in a verb means that."""
+    """One setting. `default` describes the default for the help; a verb gets None in that case."""
 
     name: str
     kind: type
@@ -55,7 +55,7 @@ class _SettingOption(click.Option):
 
     @override
     def get_error_hint(self, ctx: click.Context | None) -> str:
-        """Name what a person has to correct."""
+        """Name the source of a wrong value: the variable, the key in the settings file, or the flag."""
         source = ctx.get_parameter_source(self.name or "") if ctx is not None else None
         if source is click.core.ParameterSource.ENVIRONMENT:
             return f"'{self.envvar}'"
@@ -69,7 +69,8 @@ def option_of(setting: Setting, *short: str, **extra: Any) -> Decorator:
     kind: Any = click.Choice(setting.choices) if setting.choices else setting.kind
     flags = setting.flag
     if setting.kind is bool:
-        flags, extra = f"{flags}/--no-{flags[2:]}", {"default": None, **extra}
+        flags += f"/--no-{setting.flag.removeprefix('--')}"
+        extra.setdefault("default", None)  # tells "not given" from --no-…
     return click.option(
         *short,
         flags,
@@ -115,8 +116,8 @@ def on_option(what: str) -> Decorator:
             check_on(text)
         return text or ""
 
-    words = f"Run {what} on the hosts of Ray (docs/how-to/hosts.md). [this machine]"
-    return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=words)
+    help_text = f"Run {what} on the hosts of Ray (docs/how-to/hosts.md). [this machine]"
+    return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=help_text)
 
 
 def mode_option(function: _Function) -> _Function:
@@ -140,7 +141,7 @@ def mode_option(function: _Function) -> _Function:
 
 
 def confirm_removal(question: str, *, verb: str = "remove", done: str = "removed") -> None:
-    """Return if a person agrees. Raises `CommandError`."""
+    """Ask the user to confirm a removal. Raises `CommandError` if the user declines or cannot be asked."""
     if not sys.stdin.isatty():
         raise CommandError(
             Exit.USAGE, f"cannot ask for confirmation without a terminal; add --yes to {verb}"

@@ -12,6 +12,7 @@ from cluster.common.exits import CommandError, Exit
 
 _TO_COPY: Final = ("report: ", "repeat: ", "to inject ", "with: ", "raftdeck ")
 """A line with a path or a command is pasted, so it gets no line break."""
+_INDENT_MIN: Final = 10
 
 
 def is_unicode(stream: object) -> bool:
@@ -20,7 +21,7 @@ def is_unicode(stream: object) -> bool:
 
 
 def print_json(document: Mapping[str, Any]) -> None:
-    """Print one document on stdout; bytes that are no text appear as base64 strings."""
+    """Print one document on stdout. Values of type `bytes` appear as base64 strings."""
     click.echo(_as_json(document))
 
 
@@ -29,17 +30,23 @@ def print_json_list(head: Mapping[str, Any], name: str, items: Iterable[object])
 
     Nothing is printed before the first item has arrived, so an early error leaves stdout empty.
     """
-    opening, count = _as_json({**head, name: []}).removesuffix("]}"), 0
-    for count, item in enumerate(items, 1):
-        sys.stdout.write((opening if count == 1 else ", ") + _as_json(item))
-    click.echo(f'{"" if count else opening}], "count": {count}}}')
+    opening = _as_json({**head, name: []}).removesuffix("]}")  # ends with the list's "["
+    count = 0
+    for item in items:
+        separator = ", " if count else opening
+        sys.stdout.write(separator + _as_json(item))
+        count += 1
+    if count == 0:
+        sys.stdout.write(opening)
+    click.echo(f'], "count": {count}}}')
 
 
 def _as_json(value: object) -> str:
-    return json.dumps(value, default=_plain, ensure_ascii=not is_unicode(sys.stdout))
+    return json.dumps(value, default=_json_fallback, ensure_ascii=not is_unicode(sys.stdout))
 
 
-def _plain(value: object) -> str:
+def _json_fallback(value: object) -> str:
+    """Convert a value that JSON has no type for: bytes to base64, anything else to its text."""
     import base64
 
     if isinstance(value, bytes):
@@ -48,7 +55,7 @@ def _plain(value: object) -> str:
 
 
 def advise_on(cluster: str) -> None:
-    """Name the cluster that the advice of this verb is about, where `--cluster` has not."""
+    """Make the commands that later messages advise act on this cluster, unless `--cluster` has named one."""
     state = click.get_current_context().obj
     state.cluster = state.cluster or cluster
 
@@ -60,16 +67,16 @@ def addressed(text: str) -> str:
 
 
 def note(text: str) -> None:
-    """Tell a person something: on stderr, as everything that is not data."""
+    """Print a message for the user on stderr, with control characters escaped."""
     from cluster.common.text.plain import printable
 
-    with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
+    with contextlib.suppress(OSError):  # stderr is closed; the exit code still reports errors
         click.echo(printable(addressed(text), keep="\n\t"), err=True)
 
 
 @contextlib.contextmanager
 def noting_interrupt(text: str) -> Iterator[None]:
-    """Tell a person something if Ctrl-C ends the block, such as what continues."""
+    """Print `text`, unless it is empty, if Ctrl-C ends the block."""
     try:
         yield
     except KeyboardInterrupt:
@@ -79,23 +86,35 @@ def noting_interrupt(text: str) -> Iterator[None]:
 
 
 def fitted(verdict: str) -> str:
-    """Return a verdict whose long lines break between words, if all output goes to a terminal."""
+    """Wrap the long lines of a verdict between words, if all output goes to a terminal."""
     import shutil
 
     from cluster.common.text import widths
 
     if not all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
         return verdict
-    width, lines = shutil.get_terminal_size().columns, list[str]()
+    width = shutil.get_terminal_size().columns
+    lines = []
     for line in verdict.split("\n"):
-        if widths.cells(line) <= width or any(mark in line for mark in _TO_COPY):
+        if widths.cells(line) <= width or any(marker in line for marker in _TO_COPY):
             lines.append(line)
-            continue
-        last_column = len(line) - len(line.rpartition("  ")[2])  # of a row in a table
-        hanging = last_column if 3 * last_column < 2 * width else 0
-        indent = " " * max(10, len(line) - len(line.lstrip()) + 2, hanging)
-        lines += widths.wrap(line, width, indent, break_long_words=False)
+        else:
+            lines += widths.wrap(line, width, _hanging_indent(line, width), break_long_words=False)
     return "\n".join(lines)
+
+
+def _hanging_indent(line: str, width: int) -> str:
+    """Return the indent for the continuation of a wrapped line.
+
+    A table row continues below its last column, if that column has more than a third of the width.
+    """
+    own_indent = len(line) - len(line.lstrip())
+    indent = max(_INDENT_MIN, own_indent + 2)
+    last_cell = line.rpartition("  ")[2]  # two spaces separate the columns
+    last_column = len(line) - len(last_cell)
+    if 3 * last_column < 2 * width:
+        indent = max(indent, last_column)
+    return " " * indent
 
 
 @contextlib.contextmanager

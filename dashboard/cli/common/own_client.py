@@ -45,10 +45,12 @@ def take_client(
     given: dict[str, Any], server: NodeProgram | None, workload: str = ""
 ) -> NodeProgram | None:
     """Remove `client_options` from a verb's options, and return the server with its client. Raises `UsageError`."""
-    path, python, lines = (given.pop(f"client{x}") for x in ("", "_python", "_options"))
+    path = given.pop("client")
+    python = given.pop("client_python")
+    assignments = given.pop("client_options")
     if path is None:
-        if python is not None or lines:
-            flag = "--client-option" if lines else "--client-python"
+        if python is not None or assignments:
+            flag = "--client-option" if assignments else "--client-python"
             raise UsageError(f"{flag} is for your own client; name it with --client")
         return server
     from cluster.testing.kinds.server.clients.program import (
@@ -57,12 +59,15 @@ def take_client(
         with_client,
     )
 
-    options = {name: option_value(text) for name, text in _pairs(lines).items()}
+    options = {name: option_value(text) for name, text in _pairs(assignments).items()}
     return with_client(server, ClientProgram(path, python=python, options=options), workload)
 
 
 def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeProgram | None:
-    """As `take_client`, for `up`. With a client, `--workload` chooses the requests of the knob `load`."""
+    """Remove the client's options from the settings of `up`, and return the server with its client.
+
+    With a client, `--workload` chooses the requests that `raftdeck tune --load on` sends. Raises `UsageError`.
+    """
     if settings["client"] is None:
         return take_client(settings, server)
     from cluster.testing.kinds.server.clients.ledgers import workload_of_load
@@ -72,14 +77,16 @@ def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeP
         raise UsageError(
             "--rate is for --bin; with --client, use: raftdeck tune --load on --rate N"
         )
-    server, settings["workload"] = take_client(settings, server, settings["workload"] or ""), None
+    server = take_client(settings, server, settings["workload"] or "")
+    settings["workload"] = None  # the client has it; in the settings it would apply to --bin
     client = client_of(server)
     assert client is not None
-    workload_of_load(client)
+    workload_of_load(client)  # raises an error if the load cannot use this client
     return server
 
 
 def _pairs(lines: tuple[str, ...]) -> Mapping[str, str]:
+    """Parse the NAME=VALUE texts of `--client-option`. Raises `UsageError`."""
     pairs: dict[str, str] = {}
     for line in lines:
         name, equals, text = line.partition("=")

@@ -43,15 +43,16 @@ _lines: Final[list[_Line]] = []
 
 
 def steps_of(command: str) -> tuple[str, str]:
-    """Return the row of `STEPS` for a command, or else for its group."""
+    """Return the first step and the note after Ctrl-C for a command, or else for its group."""
     rows = {name: row for names, row in STEPS.items() for name in names.split(", ")}
-    return rows.get(command) or rows.get(command.partition(" ")[0], ("", ""))
+    group = command.partition(" ")[0]
+    return rows.get(command) or rows.get(group, ("", ""))
 
 
 def step(text: str, share: float | None = None) -> None:
     """Name the present step. With the `share` of the work that is done, the line estimates the time left."""
     for line in _lines:
-        line.take(text, share)
+        line.update(text, share)
 
 
 def is_shown() -> bool:
@@ -62,13 +63,18 @@ def is_shown() -> bool:
 @contextlib.contextmanager
 def showing(text: str, after_interrupt: str = "") -> Iterator[None]:
     """Show the line while the block runs, with `text` as its first step. Without a text, show none."""
-    if not (text and sys.stderr and sys.stderr.isatty()) or _lines or os.getenv("TERM") == "dumb":
+    has_terminal = sys.stderr and sys.stderr.isatty() and os.getenv("TERM") != "dumb"
+    if not text or not has_terminal or is_shown():
         yield
         return
-    line, ended, streams = _Line(sys.stderr, text), threading.Event(), (sys.stdout, sys.stderr)
+    line = _Line(sys.stderr, text)
+    ended = threading.Event()
+    stdout = sys.stdout
+    stderr = sys.stderr
 
     def redraw() -> None:
-        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are the command's
+        # Signals must reach the main thread, to interrupt its blocking calls.
+        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         while not ended.wait(_EVERY_S):
             line.draw()
 
@@ -76,11 +82,14 @@ def showing(text: str, after_interrupt: str = "") -> Iterator[None]:
     thread.start()
     try:
         _lines.append(line)
-        sys.stdout, sys.stderr = (x and _Erasing(x, line) for x in streams)
+        if stdout:  # None if the command was started with a closed stdout
+            sys.stdout = _Erasing(stdout, line)
+        sys.stderr = _Erasing(stderr, line)
         with noting_interrupt(after_interrupt):
             yield
     finally:
-        sys.stdout, sys.stderr = streams
+        sys.stdout = stdout
+        sys.stderr = stderr
         _lines.clear()
         ended.set()
         thread.join()
@@ -88,27 +97,45 @@ def showing(text: str, after_interrupt: str = "") -> Iterator[None]:
 
 
 class _Line:
+    """The progress line on one terminal."""
+
     def __init__(self, terminal: TextIO, text: str) -> None:
-        self._terminal, self._text, self._began = terminal, text, monotonic()
-        self._is_drawn, self._ends_at = False, 0.0
+        self._terminal = terminal
+        self._text = text
+        self._began_s = monotonic()
+        self._is_drawn = False
         self._share: float | None = None
-        self._first = (0.0, 0.0)
-        """The time and the share from which the rate is measured."""
+        self._baseline_s = 0.0
+        self._baseline_share = 0.0
+        """The rate of the work is measured from this time and share."""
+        self._estimated_end_s = 0.0
+        """0 while there is no estimate."""
         self.is_paused = False
         """After a prompt, a part of a line, or output to a pipe whose reader may use the terminal."""
 
-    def take(self, text: str, share: float | None) -> None:
-        now, (since, first) = monotonic(), self._first
-        if share is None or self._share is None or share < self._share:
-            self._first, self._ends_at = (now, share or 0.0), 0.0
+    def update(self, text: str, share: float | None) -> None:
+        """Take the next step, and estimate the end from the rate at which `share` has grown."""
+        now_s = monotonic()
+        if share is None or self._share is None or share < self._share:  # a new piece of work
+            self._baseline_s = now_s
+            self._baseline_share = share or 0.0
+            self._estimated_end_s = 0.0
         elif share > self._share:
-            self._ends_at = now + (now - since) * (1 - share) / (share - first)
-        self._text, self._share, self.is_paused = text, share, False
+            elapsed_s = now_s - self._baseline_s
+            left_s = elapsed_s * (1 - share) / (share - self._baseline_share)
+            self._estimated_end_s = now_s + left_s
+        self._text = text
+        self._share = share
+        self.is_paused = False
 
     def draw(self) -> None:
-        spent_s, left_s = monotonic() - self._began, self._ends_at - monotonic()
-        left = f" · about {_duration(left_s)} left" if left_s >= 1 else ""
-        times, columns = f" · {_duration(spent_s)}{left}", 80
+        """Write the step and its times, cut to the terminal's width."""
+        spent_s = monotonic() - self._began_s
+        left_s = self._estimated_end_s - monotonic()
+        times = f" · {_duration(spent_s)}"
+        if left_s >= 1:
+            times += f" · about {_duration(left_s)} left"
+        columns = 80
         with _lock, contextlib.suppress(OSError, ValueError):  # the terminal has hung up
             with contextlib.suppress(OSError):  # it has no size, or is not the controlling terminal
                 columns = os.get_terminal_size(self._terminal.fileno()).columns or columns
@@ -116,11 +143,12 @@ class _Line:
                     return  # a job in the background must not draw over the shell's prompt
             if spent_s >= SILENT_S and not self.is_paused:
                 self._is_drawn = True
-                text = self._text[: max(0, columns - 1 - len(times))]
-                self._terminal.write(f"{_ERASE}{text}{times}\r")
+                text_width = max(0, columns - 1 - len(times))
+                self._terminal.write(f"{_ERASE}{self._text[:text_width]}{times}\r")
                 self._terminal.flush()
 
     def erase(self) -> None:
+        """Remove the line from the terminal, if it is there."""
         with _lock, contextlib.suppress(OSError, ValueError):  # the terminal has hung up
             if self._is_drawn:
                 self._is_drawn = False
@@ -132,17 +160,23 @@ class _Erasing:
     """A stream of text or bytes that erases the line before it writes."""
 
     def __init__(self, stream: Any, line: _Line) -> None:
-        self._stream, self._line = stream, line
+        self._stream = stream
+        self._line = line
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._stream, name)
-        return _Erasing(found, self._line) if name == "buffer" else found
+        """Delegate to the stream. Its binary `buffer` is wrapped too."""
+        attribute = getattr(self._stream, name)
+        return _Erasing(attribute, self._line) if name == "buffer" else attribute
 
     def write(self, piece: str | bytes) -> Any:
+        """Write to the stream. If the output can reach the terminal, erase the progress line first."""
         with _lock:
-            if len(piece) and ((is_seen := self._stream.isatty()) or not self._stream.seekable()):
-                self._line.erase()
-                self._line.is_paused = not (is_seen and piece[-1:] in ("\n", b"\n"))
+            if len(piece):
+                is_terminal = self._stream.isatty()
+                if is_terminal or not self._stream.seekable():  # the reader of a pipe may print too
+                    self._line.erase()
+                    ends_line = piece[-1:] in ("\n", b"\n")
+                    self._line.is_paused = not (is_terminal and ends_line)
             return self._stream.write(piece)
 
 

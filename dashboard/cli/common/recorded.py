@@ -24,25 +24,27 @@ RUN_HELP: Final = (
 
 
 def find_place(run: str) -> tuple[Path, int | None]:
-    """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
+    """Return the path of the recording that RUN names, and its number after "@" (None: the newest run)."""
     from cluster.common.files.known import known_clusters
     from cluster.common.files.paths import default_data_dir
 
-    name, at, number = run.rpartition("@")
-    if not at or not number.isdigit():
-        name, number = run, ""
-    chosen = int(number) if number else None
+    name, at_sign, digits = run.rpartition("@")
+    if at_sign and digits.isdigit():
+        number = int(digits)
+    else:
+        name = run
+        number = None
     path = Path(name).expanduser()
     clusters = known_clusters()
-    named = any(known == name for known, _ in clusters)
-    if os.sep in name or name.endswith((".db", ".rec")) or (path.is_dir() and not named):
+    data_dir = next((directory for cluster, directory in clusters if cluster == name), None)
+    looks_like_path = os.sep in name or name.endswith((".db", ".rec"))
+    if looks_like_path or (path.is_dir() and data_dir is None):
         if not path.exists():
             raise CommandError(Exit.UNKNOWN, f"{path}: no such file or directory")
-        return path.absolute(), chosen
-    for known, data_dir in clusters:
-        if known == name:
-            return data_dir, chosen
-    known_names = ", ".join(sorted(known for known, _ in clusters)) or "none"
+        return path.absolute(), number
+    if data_dir is not None:
+        return data_dir, number
+    known_names = ", ".join(sorted(cluster for cluster, _ in clusters)) or "none"
     raise CommandError(
         Exit.UNKNOWN,
         f"no recording of {name!r} at {default_data_dir(name)}; known: {known_names};"
@@ -51,7 +53,7 @@ def find_place(run: str) -> tuple[Path, int | None]:
 
 
 def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add RUN. Without it, the setting `cluster` counts, and then the only cluster."""
+    """Add the argument RUN to a verb. Its default is the setting `cluster`, or else the only cluster."""
 
     @functools.wraps(function)
     def with_run(run: str | None, **options: Any) -> Any:
@@ -64,19 +66,19 @@ def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def open_recording(run: str) -> Recording:
-    """Open what RUN names; what of it cannot be read is told on stderr."""
+    """Open the recording that RUN names, and report its damaged parts on stderr."""
     from cluster.emulator.recording.reader import Recording
 
-    place, number = find_place(run)
-    if os.path.isfile(place / "evidence.json"):  # the directory of a test
-        place /= "data"
-        if not place.is_dir():
+    path, number = find_place(run)
+    if os.path.isfile(path / "evidence.json"):  # the directory of a test
+        path /= "data"
+        if not path.is_dir():
             raise CommandError(
                 Exit.UNKNOWN,
                 f"{run}: this test has no recording; it keeps one only if it started its own cluster"
                 " and did not pass",
             )
-    recording = Recording.open(place, number)
-    for words in recording.damage:
-        note(words)
+    recording = Recording.open(path, number)
+    for damage in recording.damage:
+        note(damage)
     return recording

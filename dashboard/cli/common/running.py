@@ -19,7 +19,7 @@ from node.process.assertions import NO_ASSERTIONS
 
 @dataclass(slots=True)
 class State:
-    """What the options that stand before a verb said, and what the verb works on. One per run of the program."""
+    """The global options, and the cluster of the running verb. Each run of the program has one."""
 
     debug: bool = False
     config: Path | None = None
@@ -65,8 +65,9 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
         sys.stdout.reconfigure(errors="backslashreplace")  # as stderr does
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:  # every child would seem to exit with 0
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    before = signal.signal(signal.SIGTERM, _interrupt)
-    hook, sys.unraisablehook = sys.unraisablehook, _interrupt_again
+    previous_handler = signal.signal(signal.SIGTERM, _interrupt)
+    previous_hook = sys.unraisablehook
+    sys.unraisablehook = _interrupt_again
     try:
         code = group.main(args=arguments, prog_name="raftdeck", standalone_mode=False, obj=state)
     except click.Abort, KeyboardInterrupt:
@@ -79,15 +80,15 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
     finally:
         _flush(sys.stdout)
         _flush(sys.stderr)
-        signal.signal(signal.SIGTERM, before)
-        sys.unraisablehook = hook
+        signal.signal(signal.SIGTERM, previous_handler)
+        sys.unraisablehook = previous_hook
     return code if isinstance(code, int) else int(Exit.HELD)  # an int: `ctx.exit(code)`
 
 
 def _interrupt_again(ignored: sys.UnraisableHookArgs) -> None:
     """Repeat a Ctrl-C that Python ignored: one that came during a destructor or a weakref callback.
 
-    An import runs such callbacks, so a cluster once ran on after a Ctrl-C in its first moments.
+    Imports run such callbacks. Without the repeat, a Ctrl-C during the start could leave a cluster running.
     """
     if isinstance(ignored.exc_value, KeyboardInterrupt):
         signal.signal(signal.SIGALRM, _interrupt)
@@ -97,25 +98,26 @@ def _interrupt_again(ignored: sys.UnraisableHookArgs) -> None:
 
 
 def _flush(stream: TextIO | None) -> None:
-    """Send what still waits, or drop it where nobody takes it: a window that was closed, say.
+    """Flush a standard stream, or discard its output if the reader is gone.
 
-    None: it was closed from the start.
+    `stream` is None if it was closed when the program started.
     """
     if stream is None:
         return
     try:
         stream.flush()
     except OSError, ValueError:
-        _drop(stream)
+        _discard_output(stream)
 
 
-def _drop(stream: TextIO) -> None:
-    """Let what is printed go nowhere: Python would try it again at the exit, and end with 120."""
+def _discard_output(stream: TextIO) -> None:
+    """Redirect a broken stream to /dev/null. Otherwise Python's flush at exit fails, with the exit code 120."""
     with contextlib.suppress(OSError, ValueError), open(os.devnull, "wb") as nowhere:
         os.dup2(nowhere.fileno(), stream.fileno())
 
 
 def _report(error: Exception, state: State) -> int:
+    """Print the error that ended a command, and return its exit code."""
     if state.debug:
         import traceback
 
@@ -124,13 +126,14 @@ def _report(error: Exception, state: State) -> int:
         note(state.addressed(f"Error: {with_reading_commands(str(error))}"))
         return int(error.exit_code)
     if isinstance(error, OSError) and is_of_output(error):
-        _drop(sys.stdout)
+        _discard_output(sys.stdout)
         note(f"Error: the output could not be written: {error.strerror}")
         return int(Exit.UNFIT)
-    where = "" if state.debug else "; run it again with --debug for the traceback"
-    note(f"Error: internal: {type(error).__name__}: {error}{where}")
+    hint = "" if state.debug else "; run it again with --debug for the traceback"
+    note(f"Error: internal: {type(error).__name__}: {error}{hint}")
     return int(Exit.UNFIT)
 
 
 def _interrupt(number: int, _frame: object) -> None:
+    """Handle a signal like Ctrl-C."""
     raise KeyboardInterrupt(number)

@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from dashboard.screen.controller import Controller
 
 TICKS_DEFAULT: Final = 10
-TICKS_FAR: Final = 4
-"""Over ssh: a slow line must not fall behind the picture."""
+TICKS_OVER_SSH: Final = 4
+"""Fewer updates per second, so that a slow connection keeps up."""
 
 
 def data_dir_of(run_dir: Path) -> Path | None:
-    """Return where a cluster's data is: its lock says so, even if its supervisor hangs."""
+    """Return a running cluster's data directory. It is read from the lock file, so the supervisor may hang."""
     from cluster.common.files.paths import FileLock
 
     holder = FileLock.read_holder(run_dir)
@@ -30,19 +30,20 @@ def data_dir_of(run_dir: Path) -> Path | None:
 
 
 def wall_clock_ms() -> int:
-    """Return the present time, as frames have it."""
+    """Return the current Unix time in ms, on the clock that frames use."""
     return cluster_time.unix_ms()
 
 
+def has_terminal() -> bool:
+    """Tell whether stdin and stdout are a terminal that can show the dashboard."""
+    can_draw = os.environ.get("TERM", "") not in ("", "dumb")
+    return sys.stdin.isatty() and sys.stdout.isatty() and can_draw
+
+
 def require_terminal(instead: str) -> None:
-    """Refuse to draw where nobody sees it."""
-    if (
-        sys.stdin.isatty()
-        and sys.stdout.isatty()
-        and os.environ.get("TERM", "") not in ("", "dumb")
-    ):
-        return
-    raise CommandError(Exit.USAGE, f"the dashboard needs a terminal; without one: {instead}")
+    """Raise `CommandError` if the dashboard cannot be shown. The error advises the command `instead`."""
+    if not has_terminal():
+        raise CommandError(Exit.USAGE, f"the dashboard needs a terminal; without one: {instead}")
 
 
 def look_of(
@@ -53,16 +54,18 @@ def look_of(
     data_dir: Path | None = None,
     shots: Path = Path(),
 ) -> Look:
-    """Return the look that options and environment ask for."""
+    """Return the dashboard's display settings, from the options and the environment."""
     from dashboard.screen.app import Look
 
-    # Textual takes an empty NO_COLOR for a wish, too; by its definition only a non-empty one is.
+    # An empty NO_COLOR must have no effect (no-color.org), but Textual would turn colours off.
     if os.environ.get("NO_COLOR") == "":
         del os.environ["NO_COLOR"]
-    theme = "mono" if os.environ.get("NO_COLOR") else ("light" if light else "dark")
-    far = "SSH_TTY" in os.environ
+    theme = "light" if light else "dark"
+    if os.environ.get("NO_COLOR"):
+        theme = "mono"
+    is_over_ssh = "SSH_TTY" in os.environ
     ascii_only = ascii_only or not is_unicode(sys.__stdout__)
-    ticks = hz or (TICKS_FAR if far else TICKS_DEFAULT)
+    ticks = hz or (TICKS_OVER_SSH if is_over_ssh else TICKS_DEFAULT)
     return Look(
         theme=theme, ascii_only=ascii_only, tick_s=1 / ticks, data_dir=data_dir, shots_dir=shots
     )
@@ -75,7 +78,8 @@ def live_controller(run_dir: Path, *, readonly: bool = False, **extra: Any) -> I
     from dashboard.screen.runner import LiveRunner
     from dashboard.sources.live import LiveSource
 
-    on_change = slides.take_over if (slides := extra.get("slides")) else lambda: None
+    slides = extra.get("slides")
+    on_change = slides.take_over if slides else lambda: None
     with (
         closing(LiveSource(run_dir)) as source,
         nullcontext() if readonly else closing(LiveRunner(run_dir, on_change)) as runner,
@@ -84,7 +88,7 @@ def live_controller(run_dir: Path, *, readonly: bool = False, **extra: Any) -> I
 
 
 def run_app(controller: Controller, look: Look) -> int:
-    """Run the application until it is left; return the exit code."""
+    """Run the dashboard until the user leaves it, and return the exit code."""
     from dashboard.screen.app import DeckApp
 
     app = DeckApp(controller, look)

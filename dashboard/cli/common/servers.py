@@ -71,6 +71,6 @@ def properties_of(server: str | None, lines: tuple[str, ...]) -> dict[str, str]:
     """Read the values of `--property`. Raises `UsageError`."""
     if lines and server is None:
         raise UsageError("--property is for a real server; name it with --server")
-    if wrong := [line for line in lines if "=" not in line]:
-        raise UsageError(f"--property {wrong[0]}: write NAME=VALUE")
+    if malformed := [line for line in lines if "=" not in line]:
+        raise UsageError(f"--property {malformed[0]}: write NAME=VALUE")
     return dict(line.split("=", 1) for line in lines)

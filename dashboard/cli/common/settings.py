@@ -38,11 +38,11 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("nodes", int, "How many nodes, 1 to 15; with --bin, to 25.", "3", "N"),
     *(
         Setting(
-            each.name, type(each.default), default=str(each.default).lower() or "none",
-            choices=choices_of(each), **each.metadata
+            field.name, type(field.default), default=str(field.default).lower() or "none",
+            choices=choices_of(field), **field.metadata
         )
-        for each in fields(NodeSettings)
-        if each.metadata
+        for field in fields(NodeSettings)
+        if field.metadata
     ),
     *(
         Setting(f"{name}_port", int, f"With --{name}: its port. 0: any free port.", str(port), "PORT")
@@ -69,7 +69,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
 )  # fmt: skip
 """What a node must know comes from `node.config.NodeSettings`; the rest is declared here."""
 
-NODE_SETTINGS: Final = tuple(each.name for each in SETTINGS[4:])
+NODE_SETTINGS: Final = tuple(setting.name for setting in SETTINGS[4:])
 """Those that `up` takes besides the cluster's name, place and size."""
 
 SETTINGS_BY_NAME: Final[Mapping[str, Setting]] = {setting.name: setting for setting in SETTINGS}
@@ -78,9 +78,11 @@ node_options: Final = all_of(*(option_of(SETTINGS_BY_NAME[name]) for name in NOD
 """An option for every setting that nodes must know."""
 hardware_options: Final = all_of(
     *(
-        click.option(x.flag, f"given_{x.name}", metavar=x.metavar, help=x.help)
-        for x in SETTINGS
-        if x.name in OF_HARDWARE
+        click.option(
+            setting.flag, f"given_{setting.name}", metavar=setting.metavar, help=setting.help
+        )
+        for setting in SETTINGS
+        if setting.name in OF_HARDWARE
     )
 )
 """For `test` and `run`. The prefix keeps the settings file, which has defaults for `up`, from changing a scenario."""
@@ -94,8 +96,7 @@ def setting_option(name: str, *short: str, **extra: Any) -> Decorator:
 def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
     """Read a TOML file of settings; {} if it does not exist and is not `required`.
 
-    A key that is no setting, or a value of the wrong type, is a usage error that names the valid
-    ones: a misspelt key must not silently do nothing.
+    An unknown key or a value of the wrong type is a usage error, so that a typing error is not silently ignored.
     """
     try:
         document = parse_toml(read_text(path, limit=SETTINGS_BYTES_MAX), path)
@@ -105,23 +106,24 @@ def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
         raise CommandError(Exit.USAGE, f"settings file {path}: no such file") from None
     except OSError as error:
         raise CommandError(Exit.USAGE, f"settings file {path}: {error.strerror}") from None
-    found = {}
+    values = {}
     for key, value in document.items():
         setting = SETTINGS_BY_NAME.get(key.replace("-", "_"))
         if setting is None:
             names = [name.replace("_", "-") for name in SETTINGS_BY_NAME]
             text = f"no setting {key!r}; choose from: {', '.join(names)}{did_you_mean(key, names)}"
             raise CommandError(Exit.USAGE, f"settings file {path}: {text}")
-        if setting.name in found:
+        if setting.name in values:
             raise CommandError(Exit.USAGE, f"settings file {path}: {key} is given twice")
         try:
-            found[setting.name] = _value(setting, value)
+            values[setting.name] = _checked_value(setting, value)
         except ValueError as error:
             raise CommandError(Exit.USAGE, f"settings file {path}: {key} {error}") from None
-    return found
+    return values
 
 
-def _value(setting: Setting, value: object) -> object:
+def _checked_value(setting: Setting, value: object) -> object:
+    """Return a value from the settings file; an integer may be a text with a unit. Raises ValueError."""
     if setting.kind is int and isinstance(value, str):
         try:
             return read_whole(value, unit_in_name(setting.name))

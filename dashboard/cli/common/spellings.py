@@ -7,6 +7,7 @@ A spelling that a verb declares itself always keeps its meaning.
 
 import os
 import re
+from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise
@@ -41,7 +42,7 @@ _SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
 
 
 @dataclass(slots=True)
-class _Piece:
+class _Token:
     """An option with its values; without a flag, one argument."""
 
     flag: str
@@ -50,9 +51,9 @@ class _Piece:
 
 def extra_argument(path: str, command: click.Command) -> str | None:
     """Return the option for which a further argument of a verb stands. `path`: "net partition"."""
-    if any(isinstance(each, click.Argument) for each in command.params):
+    if any(isinstance(parameter, click.Argument) for parameter in command.params):
         return EXTRA_ARGUMENT.get(path)
-    declared = {flag for each in command.params for flag in each.opts}
+    declared = {flag for parameter in command.params for flag in parameter.opts}
     return next((flag for flag in ("--name", "--cluster") if flag in declared), None)
 
 
@@ -62,136 +63,198 @@ def add_aliases(command: click.Command) -> None:
         short = _SHORT.get(option.opts[-1])
         if short and short not in _arities(command):
             option.opts.insert(0, short)
-    names = {alias[2:]: flag[2:] for alias, flag in _aliases(_arities(command)).items()}
-    normalize = {"token_normalize_func": lambda name: names.get(name, name)}
-    command.context_settings = {**command.context_settings, **normalize}
+    declared_names = {
+        alias.removeprefix("--"): flag.removeprefix("--")
+        for alias, flag in _aliases(_arities(command)).items()
+    }
+    # click passes the name of each option through this function, without its dashes.
+    command.context_settings = {
+        **command.context_settings,
+        "token_normalize_func": lambda name: declared_names.get(name, name),
+    }
 
 
 def _arities(command: click.Command) -> dict[str, int]:
+    """Return how many values each flag of a command takes."""
     return {
-        flag: 0 if each.is_flag else each.nargs
-        for each in command.params
-        if isinstance(each, click.Option)
-        for flag in (*each.opts, *each.secondary_opts)
+        flag: 0 if parameter.is_flag else parameter.nargs
+        for parameter in command.params
+        if isinstance(parameter, click.Option)
+        for flag in (*parameter.opts, *parameter.secondary_opts)
     }
 
 
 def _aliases(arities: Mapping[str, int]) -> dict[str, str]:
-    """Return the declared flag for each long synonym. `--name` has none, as a cluster may be a path."""
-    found: dict[str, str] = {}
-    for row in SYNONYMS:
-        flags = [flag for flag in row if flag.startswith("--")]
-        if declared := [flag for flag in flags if arities.get(flag) and flag != "--name"]:
-            found |= {flag: declared[0] for flag in flags if flag not in arities}
-    return found
+    """Map each long synonym that a verb lacks to the flag that it declares.
+
+    No synonym maps to `--name`, because the value of `--cluster` may be a path. `_declared_flag` handles that case.
+    """
+    aliases: dict[str, str] = {}
+    for synonyms in SYNONYMS:
+        long_flags = [flag for flag in synonyms if flag.startswith("--")]
+        declared = [flag for flag in long_flags if arities.get(flag) and flag != "--name"]
+        if declared:
+            aliases |= {flag: declared[0] for flag in long_flags if flag not in arities}
+    return aliases
 
 
 def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
-    """Return the words after a verb in a spelling that click knows."""
+    """Rewrite the words after a verb so that click understands them: options first, then `--` and the arguments."""
     command = ctx.command
     if not command.allow_interspersed_args:  # its arguments are another program's command line
         return words
     arities = _arities(command)
     arities |= dict.fromkeys(_aliases(arities), 1)
-    end = words.index("--") if "--" in words else 0
-    if {"--bin", "--server"} & arities.keys() & {word.partition("=")[0] for word in words[:end]}:
-        words, ctx.meta[NODE_ARGUMENTS] = words[:end], words[end + 1 :]
+    if _has_node_arguments(words, arities):
+        separator = words.index("--")
+        ctx.meta[NODE_ARGUMENTS] = words[separator + 1 :]
+        words = words[:separator]
     if ctx.resilient_parsing:
         return words
     if path == "node exec":
-        words = _with_command_apart(words, arities)
-    pieces = _pieces(words, arities)
-    if pieces is None:
+        words = _separate_command(words, arities)
+    tokens = _tokenize(words, arities)
+    if tokens is None:
         return words
-    for piece in pieces:
-        if piece.flag and piece.values and piece.flag not in arities:
-            piece.flag = _declared(piece, arities)
-    is_known = all(piece.flag in arities for piece in pieces if piece.flag)
-    counts = [each.nargs for each in command.params if isinstance(each, click.Argument)]
-    if is_known and -1 not in counts and len(_arguments(pieces)) > sum(counts):
-        _refuse_split_unit(pieces)
-        _name_extra(pieces, sum(counts), extra_argument(path, command))
-    options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
-    return [*options, "--", *(piece.values[0] for piece in _arguments(pieces))]
+    for token in tokens:
+        if token.flag and token.values and token.flag not in arities:
+            token.flag = _declared_flag(token, arities)
+    all_flags_known = all(token.flag in arities for token in tokens if token.flag)
+    arguments_max = _arguments_max(command)
+    if all_flags_known and arguments_max is not None and len(_arguments(tokens)) > arguments_max:
+        _refuse_split_unit(tokens)
+        _extra_argument_to_option(tokens, arguments_max, extra_argument(path, command))
+    options = [word for token in tokens if token.flag for word in (token.flag, *token.values)]
+    arguments = [token.values[0] for token in _arguments(tokens)]
+    return [*options, "--", *arguments]
 
 
-def _with_command_apart(words: list[str], arities: Mapping[str, int]) -> list[str]:
-    """Rewrite `n2 ls -l` to `n2 -- ls -l`: the options after a command's name are its own."""
-    for at, word in enumerate(words):
+def _has_node_arguments(words: list[str], arities: Mapping[str, int]) -> bool:
+    """Tell whether the line has `--bin` or `--server`, and later `--`, after which that program's arguments follow."""
+    if "--" not in words:
+        return False
+    typed_flags = {word.partition("=")[0] for word in words[: words.index("--")]}
+    return any(flag in arities and flag in typed_flags for flag in ("--bin", "--server"))
+
+
+def _arguments_max(command: click.Command) -> int | None:
+    """Return how many positional arguments a command takes; None if there is no limit."""
+    counts = [argument.nargs for argument in command.params if isinstance(argument, click.Argument)]
+    return None if -1 in counts else sum(counts)
+
+
+def _separate_command(words: list[str], arities: Mapping[str, int]) -> list[str]:
+    """For `node exec`, rewrite `n2 ls -l` to `n2 -- ls -l`, so that `-l` goes to `ls`."""
+    for index, word in enumerate(words):
         if word == "--":
             break
-        if len(_arguments(_pieces(words[: at + 1], arities) or [])) == 2:
-            return [*words[:at], "--", *words[at:]]
+        tokens_so_far = _tokenize(words[: index + 1], arities) or []
+        if len(_arguments(tokens_so_far)) == 2:  # the node, and then the name of the program
+            return [*words[:index], "--", *words[index:]]
     return words
 
 
-def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:
-    """Split a command line as click will. None if a value is missing, which click then explains."""
-    known = {flag: 1 for row in SYNONYMS for flag in row} | dict(arities)
-    pieces: list[_Piece] = []
-    rest = words[::-1]
-    while rest:
-        word = rest.pop()
+def _tokenize(words: list[str], arities: Mapping[str, int]) -> list[_Token] | None:
+    """Split a command line into options and arguments, as click will. None if an option lacks its value."""
+    arity_of = {flag: 1 for synonyms in SYNONYMS for flag in synonyms} | dict(arities)
+    tokens: list[_Token] = []
+    unread = deque(words)
+    while unread:
+        word = unread.popleft()
         if word == "--":
-            return pieces + [_Piece("", [each]) for each in reversed(rest)]
+            return tokens + [_Token("", [argument]) for argument in unread]
         if not word.startswith("-") or word == "-":
-            pieces.append(_Piece("", [word]))
+            tokens.append(_Token("", [word]))
             continue
-        is_long = word.startswith("--")
-        flag, has_more, more = word.partition("=") if is_long else (word[:2], word[2:], word[2:])
-        if flag not in known or (has_more and is_long and not known[flag]):
-            pieces.append(_Piece(word, []))  # --help, or an error for click to report
+        flag, attached = _split_option(word)
+        is_switch_with_value = (
+            flag.startswith("--") and attached is not None and not arity_of.get(flag)
+        )
+        if flag not in arity_of or is_switch_with_value:
+            tokens.append(_Token(word, []))  # --help, or an error for click to report
             continue
-        if has_more:
-            rest.append(more if known[flag] else f"-{more}")
-        if len(rest) < known[flag]:
+        if attached is not None:
+            # After a short switch come further switches: `-yf` is `-y -f`.
+            unread.appendleft(attached if arity_of[flag] else f"-{attached}")
+        if len(unread) < arity_of[flag]:
             return None
-        pieces.append(_Piece(flag, [rest.pop() for _ in range(known[flag])]))
-    return pieces
+        tokens.append(_Token(flag, [unread.popleft() for _ in range(arity_of[flag])]))
+    return tokens
 
 
-def _declared(piece: _Piece, arities: Mapping[str, int]) -> str:
-    """Return the flag that a value belongs to; the same flag if there is none."""
-    if piece.flag in CLUSTER and arities.get("--name"):
-        return "--data" if os.sep in piece.values[0] and "--data" in arities else "--name"
-    if piece.flag in OUTPUT and (formats := [flag for flag in _FORMATS if arities.get(flag)]):
-        by_suffix = "--" + PurePath(piece.values[0]).suffix[1:].lower()
+def _split_option(word: str) -> tuple[str, str | None]:
+    """Split `--nodes=3` or `-n3` into the flag and the attached text; None if nothing is attached."""
+    if word.startswith("--"):
+        flag, equals, value = word.partition("=")
+        return flag, value if equals else None
+    return word[:2], word[2:] or None
+
+
+def _declared_flag(token: _Token, arities: Mapping[str, int]) -> str:
+    """Translate a synonym whose meaning depends on its value; return any other flag unchanged.
+
+    `--cluster` becomes `--name`, or `--data` for a path. `--out a.html` becomes `--html`.
+    """
+    if token.flag in CLUSTER and arities.get("--name"):
+        return "--data" if os.sep in token.values[0] and "--data" in arities else "--name"
+    if token.flag in OUTPUT and (formats := [flag for flag in _FORMATS if arities.get(flag)]):
+        by_suffix = "--" + PurePath(token.values[0]).suffix[1:].lower()
         if by_suffix not in formats:
             endings = " or ".join(f".{flag[2:]}" for flag in formats)
-            raise click.UsageError(f"{piece.flag}: the name must end with {endings}")
+            raise click.UsageError(f"{token.flag}: the name must end with {endings}")
         return by_suffix
-    return piece.flag
+    return token.flag
 
 
-def _arguments(pieces: list[_Piece]) -> list[_Piece]:
-    return [piece for piece in pieces if not piece.flag]
+def _arguments(tokens: list[_Token]) -> list[_Token]:
+    """Return the positional arguments among the tokens."""
+    return [token for token in tokens if not token.flag]
 
 
-def _refuse_split_unit(pieces: list[_Piece]) -> None:
-    """The unit of `--for 5 ms` must not become the name of a cluster."""
-    for before, piece in pairwise(pieces):
-        number, unit = "".join(before.values[-1:]), "" if piece.flag else piece.values[0]
+def _refuse_split_unit(tokens: list[_Token]) -> None:
+    """Refuse `--for 5 ms`, whose unit would otherwise be taken for the name of a cluster."""
+    for previous, token in pairwise(tokens):
+        if token.flag or not previous.values:
+            continue
+        number = previous.values[-1]
+        unit = token.values[0]
         if unit and _NUMBER.fullmatch(number) and is_unit(unit):
             raise click.UsageError(f"write {number}{unit}, without a space")
 
 
-def _name_extra(pieces: list[_Piece], count: int, flag: str | None) -> None:
-    """Turn one argument too many into the option that it stands for, unless that is given too."""
-    extra = _arguments(pieces)[count:]
-    same = CLUSTER if flag in CLUSTER else (flag,)
-    if flag is None or len(extra) != 1 or any(piece.flag in same for piece in pieces):
+def _extra_argument_to_option(tokens: list[_Token], arguments_max: int, flag: str | None) -> None:
+    """Turn a single surplus argument into the option `flag`, unless that option is given too.
+
+    So `raftdeck status deck` means `raftdeck status --cluster deck`.
+    """
+    surplus = _arguments(tokens)[arguments_max:]
+    synonyms = CLUSTER if flag in CLUSTER else (flag,)
+    if flag is None or len(surplus) != 1 or any(token.flag in synonyms for token in tokens):
         return
-    (word,) = extra[0].values
-    is_value = word.lower() in _SWITCH_WORDS or (_NUMBER.fullmatch(word) and word.strip("."))
-    at = next(at for at, piece in enumerate(pieces) if piece is extra[0])
-    switch = pieces[at - 1].flag if at and not pieces[at - 1].values else ""
-    if flag == "--name" and word.isdecimal() and not (switch and word in ("0", "1")):
+    argument = surplus[0]
+    word = argument.values[0]
+    if flag in CLUSTER:
+        _refuse_value_as_cluster(word, flag, _switch_before(argument, tokens))
+    argument.flag = "--data" if flag == "--name" and os.sep in word else flag
+
+
+def _switch_before(argument: _Token, tokens: list[_Token]) -> str:
+    """Return the flag just before an argument if that flag takes no value; otherwise ""."""
+    for previous, token in pairwise(tokens):
+        if token is argument and not previous.values:
+            return previous.flag
+    return ""
+
+
+def _refuse_value_as_cluster(word: str, flag: str, switch: str) -> None:
+    """Raise a usage error if a word is more likely a misplaced value than a cluster, as in `up 5` or `--slow yes`."""
+    is_switch_value = bool(switch) and word in ("0", "1")
+    if flag == "--name" and word.isdecimal() and not is_switch_value:
         raise click.UsageError(f"for {word} nodes, write --nodes {word}; for a name, --name {word}")
-    if flag in CLUSTER and is_value:
-        why = (
-            f"{switch} takes no value: give it or leave it out"
-            if switch
-            else f"{word} is not the value of any option"
-        )
-        raise click.UsageError(f"{why}; for a cluster of that name, write {flag} {word}")
-    extra[0].flag = "--data" if flag == "--name" and os.sep in word else flag
+    is_number = _NUMBER.fullmatch(word) and word.strip(".")  # "." and ".." are directories
+    if is_number or word.lower() in _SWITCH_WORDS:
+        if switch:
+            problem = f"{switch} takes no value: give it or leave it out"
+        else:
+            problem = f"{word} is not the value of any option"
+        raise click.UsageError(f"{problem}; for a cluster of that name, write {flag} {word}")

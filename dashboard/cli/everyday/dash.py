@@ -84,6 +84,7 @@ def dash(
     with live_controller(run_dir, readonly=readonly, large=large) as controller:
         code = run_app(controller, look)
         frame = None if controller.source.problem else controller.source.latest()
+    # The user may have turned the load on in the dashboard, and forgotten it.
     if code == 0 and frame and frame.knobs and frame.knobs.load:
         note(f"the load keeps running; to stop it: raftdeck tune --load off -c {frame.name}")
     return code

@@ -1,9 +1,7 @@
 """`raftdeck demo`: starts a cluster, writes real data, causes faults, and reads everything back."""
 
 import importlib.util
-import os
 import shlex
-import sys
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -18,7 +16,7 @@ from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, json_option, large_option, light_option
 from dashboard.cli.common.output import note, print_json
-from dashboard.cli.common.screens import live_controller, look_of, run_app
+from dashboard.cli.common.screens import has_terminal, live_controller, look_of, run_app
 
 if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster
@@ -28,17 +26,17 @@ if TYPE_CHECKING:
     from dashboard.screen.live_tour import LiveTour
 
 SIGNALLED: Final = 128
-"""Exit codes above it: a person ended the demo by a signal."""
+"""An exit code above this means that a signal ended the demo."""
 
 SECONDS_SLOW: Final = 120.0
 SECONDS_MIN: Final = 5.0
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 
 
 class DemoData:
-    """A demo's data: removed at the end of a `with` block, unless it is wished for or needed.
+    """Removes a demo's data at the end of a `with` block.
 
-    It is needed after a verdict that is no pass, and after an error; not after Ctrl-C.
+    The data stays with `--keep`, after a verdict other than pass, and after an error. Ctrl-C is not an error.
     """
 
     def __init__(self, spec: ClusterSpec, *, keep: bool) -> None:
@@ -46,8 +44,8 @@ class DemoData:
         self._directory = spec.data_dir
         self._keep = keep
 
-    def judge(self, *, needed: bool) -> None:
-        """Say whether there is anything to look into; without a word there is."""
+    def decide(self, *, needed: bool) -> None:
+        """Record whether the data is needed to investigate a problem. Until this is called, the data stays."""
         self.stays = self._keep or needed
 
     def __enter__(self) -> Self:
@@ -59,17 +57,17 @@ class DemoData:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Remove the data, or say where it is. The cluster is down."""
+        """Remove the data, or say where it is. The cluster has stopped by then."""
         if isinstance(error, KeyboardInterrupt):
-            self.judge(needed=False)
+            self.decide(needed=False)
         if not self._directory.exists():
             return
         if not self.stays:
             try:
                 from cluster.operate.stored import remove_data
 
-                freed = remove_data(self._directory).freed_bytes / 1e6
-                note(f"removed the demo's data, {freed:,.1f} MB; --keep keeps it")
+                freed_mb = remove_data(self._directory).freed_bytes / 1e6
+                note(f"removed the demo's data, {freed_mb:,.1f} MB; --keep keeps it")
                 return
             except CommandError as refused:
                 note(f"the demo's data could not be removed: {refused}")
@@ -78,6 +76,7 @@ class DemoData:
         note(f"the data stays until you remove it with: raftdeck rm {where}")
 
     def _name_report(self) -> None:
+        """Print the path of the demo's report, if it has written one."""
         from cluster.common.files.paths import DEMO_RUN_DIR
         from cluster.testing.chaos.evidence.record import REPORT
 
@@ -85,7 +84,7 @@ class DemoData:
             note(f"report: {report}")
 
 
-class Screen:
+class EventLog:
     """The live event log, on stderr."""
 
     def __init__(self) -> None:
@@ -95,14 +94,6 @@ class Screen:
     def say(self, text: str) -> None:
         """Print one line of the log."""
         note(f"{time.monotonic() - self._started:6.2f}  {text}")
-
-    def progress(self, done: int, total: int) -> None:
-        """Show the acknowledged writes in the progress line."""
-        progress.step(f"{done:,} of {total:,} acked", min(1.0, done / max(1, total)))
-
-    def clear(self) -> None:
-        """Take them away."""
-        progress.step("")
 
 
 @verb(
@@ -149,25 +140,26 @@ def demo(**options: Any) -> int:
     The nodes are real processes and get real signals. Acknowledged data must never be lost. So
     raftdeck reads everything back at the end, from the leader and from every node, and compares it.
     """
-    seconds, as_json, keep = options["seconds"], options["as_json"], options["keep"]
-    drawn = not (options["headless"] or as_json) and _on_terminal()
-    source, slow = options["source"], options.get("slow", False)
-    if (
-        slow
-        and click.get_current_context().get_parameter_source("seconds") is ParameterSource.DEFAULT
-    ):
+    as_json = options["as_json"]
+    keep = options["keep"]
+    slow = options["slow"]
+    uses_dashboard = not (options["headless"] or as_json) and has_terminal()
+    seconds = options["seconds"]
+    seconds_source = click.get_current_context().get_parameter_source("seconds")
+    if slow and seconds_source is ParameterSource.DEFAULT:
         seconds = SECONDS_SLOW
-    if source is None and drawn and not slow:
+    source = options["source"]
+    if source is None and uses_dashboard and not slow:
         source = _many_lines()
     spec, plan = _prepare(options["nodes"], seconds, source, options["data"], slow=slow)
     with DemoData(spec, keep=keep) as data:
-        if drawn:
+        if uses_dashboard:
             look = {name: options[name] for name in ("ascii_only", "light", "large")}
-            code = _on_screen(spec, plan, seconds, keep=keep, **look)
-            data.judge(needed=0 < code < SIGNALLED)
+            code = _run_on_dashboard(spec, plan, seconds, keep=keep, **look)
+            data.decide(needed=0 < code < SIGNALLED)
             return code
-        summary = _run(spec, plan, seconds)
-        data.judge(needed=summary.verdict != "pass")
+        summary = _run_headless(spec, plan, seconds)
+        data.decide(needed=summary.verdict != "pass")
         if as_json:
             print_json(summary.document() | {"run_dir": str(spec.data_dir) if data.stays else None})
         else:
@@ -179,7 +171,7 @@ def demo(**options: Any) -> int:
 def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
 ) -> tuple[ClusterSpec, DemoPlan]:
-    """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
+    """Return the cluster to start and the data to write. Raises `CommandError` for a wrong option."""
     from cluster.common.files.paths import default_data_dir
     from cluster.emulator.load.workload import WorkloadError, read_input, standard_library
     from cluster.emulator.spec import ClusterSpec
@@ -192,50 +184,53 @@ def _prepare(
             Exit.USAGE, f"{data_dir}: not empty; the demo writes to a new or empty directory"
         )
     try:
-        given = None if source is None else read_input(source)
+        user_input = None if source is None else read_input(source)
         if slow:
-            plan = plan_slowly(given, seconds)
+            plan = plan_slowly(user_input, seconds)
         else:
-            plan = plan_rounds(given or standard_library(), seconds)
+            plan = plan_rounds(user_input or standard_library(), seconds)
     except WorkloadError as error:
         raise CommandError(Exit.USAGE, str(error)) from None
     return ClusterSpec(name=name, data_dir=data_dir, nodes=nodes, slow=slow), plan
 
 
-def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
-    """Run the demo; CommandError for anything that keeps it from happening."""
+def _run_headless(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
+    """Start a cluster, and run the demo with an event log on stderr. Raises `CommandError`."""
     from cluster.emulator.local import LocalCluster
 
-    screen = Screen()
+    log = EventLog()
     workload = plan.workload
     size = f"{workload.items:,} items, {workload.value_bytes / 1e6:,.1f} MB"
-    screen.say(f"input: {workload.name}, {size}, {plan.words}")
-    screen.say(f"data: {spec.data_dir}")
+    log.say(f"input: {workload.name}, {size}, {plan.words}")
+    log.say(f"data: {spec.data_dir}")
     started = time.monotonic()
     try:
         with progress.showing("starting the nodes"), LocalCluster.launch(spec) as cluster:
             frame = cluster.wait_ready()
-            took = time.monotonic() - started
-            screen.say(f"{spec.nodes} nodes are up after {took:.2f} s, n{frame.leader()} leads")
-            return _work(cluster, plan, seconds, screen)
+            ready_s = time.monotonic() - started
+            log.say(f"{spec.nodes} nodes are up after {ready_s:.2f} s, n{frame.leader()} leads")
+            return _write_and_verify(cluster, plan, seconds, log)
     except KeyboardInterrupt:
-        screen.say("interrupted; the cluster is down")
+        log.say("interrupted; the cluster is down")
         raise
 
 
-def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen) -> DemoSummary:
-    """Write, tour, heal, read back."""
+def _write_and_verify(
+    cluster: LocalCluster, plan: DemoPlan, seconds: float, log: EventLog
+) -> DemoSummary:
+    """Write the data while faults are injected, then heal the cluster and read everything back."""
     from cluster.testing.kinds.built_in.demo.conduct import Demo
 
-    run = Demo(cluster, plan, screen.say)
+    run = Demo(cluster, plan, log.say)
     writer = run.writer
     try:
         for _ in run.play(seconds):
-            if writer.done:  # its input has failed, which `finish` reports
+            if writer.done:  # reading the input has failed, which `finish` reports
                 break
-            done, total = writer.acked, writer.plan.items
+            done = writer.acked
+            total = writer.plan.items
             progress.step(f"{done:,} of {total:,} acked", done / max(1, total))
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         progress.step("reading everything back")
         return run.finish()
     finally:
@@ -245,18 +240,13 @@ def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen)
 # ---- on a terminal: the tour on the dashboard -----------------------------------------------
 
 
-def _on_terminal() -> bool:
-    seen = sys.stdin.isatty() and sys.stdout.isatty()
-    return seen and os.environ.get("TERM", "") not in ("", "dumb")
-
-
 def _many_lines() -> Path | None:
-    """Return a text of many short lines that every Python has: small values show batching best."""
-    found = importlib.util.find_spec("pydoc_data.topics")
-    return Path(found.origin) if found is not None and found.origin else None
+    """Return a file of many short lines that comes with Python. Small values show batching best."""
+    module = importlib.util.find_spec("pydoc_data.topics")
+    return Path(module.origin) if module is not None and module.origin else None
 
 
-def _on_screen(
+def _run_on_dashboard(
     spec: ClusterSpec,
     plan: DemoPlan,
     seconds: float,
@@ -266,7 +256,7 @@ def _on_screen(
     light: bool,
     large: bool,
 ) -> int:
-    """Start a cluster, show the tour on it, and end it when the dashboard is left."""
+    """Start a cluster, and show the demo on the dashboard until the user leaves. Return the exit code."""
     from cluster.emulator.local import LocalCluster
     from cluster.testing.kinds.built_in.demo.waves import LOG_POLICY
     from dashboard.screen.live_tour import LiveTour
@@ -275,8 +265,8 @@ def _on_screen(
     with LocalCluster.launch(replace(spec, wal=LOG_POLICY)) as cluster:
         cluster.wait_ready()
         tour = LiveTour(cluster.run_dir, plan, seconds)
-        data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
-        question = f"its {spec.nodes} nodes will stop; {data}"
+        data_notice = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
+        question = f"its {spec.nodes} nodes will stop; {data_notice}"
         look = look_of(ascii_only=ascii_only, light=light, data_dir=spec.data_dir)
         try:
             tour.start()
@@ -288,11 +278,11 @@ def _on_screen(
                 code = run_app(controller, look)
         finally:
             tour.stop()
-    return code or _tell(tour)
+    return code or _print_result(tour)
 
 
-def _tell(tour: LiveTour) -> int:
-    """Say on the plain terminal how it went."""
+def _print_result(tour: LiveTour) -> int:
+    """Print the demo's result after the dashboard has closed, and return the exit code."""
     summary = tour.report
     if tour.error is not None:
         raise tour.error

@@ -63,9 +63,12 @@ _revision: Final = click.option(
 
 
 def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int:
-    """Read the id of a lease; 0 if none is given."""
+    """Parse the hexadecimal id of a lease, which must fit into 64 bits with a sign; 0 if none is given."""
+    if text is None:
+        return 0
     with contextlib.suppress(ValueError):
-        if abs(number := 0 if text is None else int(text, 16)) < 1 << 63:
+        number = int(text, 16)
+        if abs(number) < 1 << 63:
             return number
     raise click.BadParameter(f"{text!r} is not a hexadecimal id; see: raftdeck kv lease ls")
 
@@ -122,29 +125,33 @@ def put(
     from node.kv.model import Put
     from node.kv.outcomes import Outcome
 
-    name, content, found = key_of(key), _value(value, path), attach(cluster)
+    key_bytes = key_of(key)
+    content = _value(value, path)
+    target = attach(cluster)
 
-    def write(send: Callable[[], Outcome]) -> None:
+    def send_and_print(send: Callable[[], Outcome]) -> None:
         if not explain:
-            _print_outcome("put", name, send(), as_json=as_json)
+            _print_outcome("put", key_bytes, send(), as_json=as_json)
             return
         from dashboard.cli.everyday.kv_explain import Explanation
 
-        explanation = Explanation(found, name, content)
+        explanation = Explanation(target, key_bytes, content)
         try:
             outcome = explanation.follow(send)
         finally:
             if explanation.steps and not as_json:
                 click.echo("\n".join(explanation.lines()))
         if as_json:
-            _print_outcome("put", name, outcome, as_json=True, steps=[*explanation.documents()])
+            _print_outcome(
+                "put", key_bytes, outcome, as_json=True, steps=[*explanation.documents()]
+            )
 
     if lease:
-        with store_of(found, timeout) as store:
-            write(lambda: Outcome(0, store.do(Put(name, content, lease)).revision))
+        with store_of(target, timeout) as store:
+            send_and_print(lambda: Outcome(0, store.do(Put(key_bytes, content, lease)).revision))
     else:
-        with _writer(found, name, timeout, yes=yes) as client:
-            write(lambda: client.put(name, content, timeout))
+        with _writer(target, key_bytes, timeout, yes=yes) as client:
+            send_and_print(lambda: client.put(key_bytes, content, timeout))
 
 
 @verb("del", example="raftdeck kv del colour")
@@ -157,9 +164,9 @@ def delete(
     key: str, timeout: float | None, cluster: str | None, as_json: bool, *, yes: bool = False
 ) -> None:
     """Remove KEY. It is not an error if KEY does not exist."""
-    name = key_of(key)
-    with _writer(attach(cluster), name, timeout, yes=yes) as client:
-        _print_outcome("del", name, client.delete(name, timeout), as_json=as_json)
+    key_bytes = key_of(key)
+    with _writer(attach(cluster), key_bytes, timeout, yes=yes) as client:
+        _print_outcome("del", key_bytes, client.delete(key_bytes, timeout), as_json=as_json)
 
 
 @verb("cas", example="raftdeck kv cas colour blue green\nraftdeck kv cas --absent lock me")
@@ -187,16 +194,17 @@ def cas(
     """
     if len(values) != (1 if absent else 2):
         raise click.UsageError("give EXPECTED and VALUE, or --absent and VALUE")
-    name, content = key_of(key), _bounded(os.fsencode(values[-1]))
-    expected = None if absent else _bounded(os.fsencode(values[0]))
-    with _writer(attach(cluster), name, timeout, yes=yes) as client:
-        outcome = client.cas(name, expected, content, timeout)
-    _print_outcome("cas", name, outcome, as_json=as_json)
+    key_bytes = key_of(key)
+    content = _within_limit(os.fsencode(values[-1]))
+    expected = None if absent else _within_limit(os.fsencode(values[0]))
+    with _writer(attach(cluster), key_bytes, timeout, yes=yes) as client:
+        outcome = client.cas(key_bytes, expected, content, timeout)
+    _print_outcome("cas", key_bytes, outcome, as_json=as_json)
     if outcome.code != 0:
-        found = "absent"
+        reason = "absent"
         if _CODES[outcome.code] == "CONFLICT":
-            found = f"its value is {legible(outcome.detail, SHOWN_MAX)}"
-        raise CommandError(Exit.FAILED, f"key {key!r} was not changed: {found}")
+            reason = f"its value is {legible(outcome.detail, SHOWN_MAX)}"
+        raise CommandError(Exit.FAILED, f"key {key!r} was not changed: {reason}")
 
 
 @verb(
@@ -233,18 +241,23 @@ def get(
 
     if prefix:
         context = click.get_current_context()
-        shared = {name: value for name, value in context.params.items() if name != "key"}
-        context.invoke(range_, **shared | {"start": "", "end": "", "limit": 0, "prefix": key})
+        shared = {
+            key_bytes: value for key_bytes, value in context.params.items() if key_bytes != "key"
+        }
+        whole_prefix = {"start": "", "end": "", "limit": 0, "prefix": key}
+        context.invoke(range_, **shared | whole_prefix)
         return
-    name = key_of(key)
-    found = attach(cluster)
-    reader = _reader(found, node, mode, local=local)
+    key_bytes = key_of(key)
+    target = attach(cluster)
+    reader = _reader(target, node, mode, local=local)
     if revision:
-        past = list(_past(found, Select(name, revision=revision), timeout, mode, reader))
-        result = GetResult(revision, past[0] if past else None)
+        items = list(
+            _read_at_revision(target, Select(key_bytes, revision=revision), timeout, mode, reader)
+        )
+        result = GetResult(revision, items[0] if items else None)
     else:
-        with _client(found, "nothing was read") as client:
-            result = client.get(name, timeout, mode=mode, node=reader)
+        with _client(target, "nothing was read") as client:
+            result = client.get(key_bytes, timeout, mode=mode, node=reader)
     if as_json:
         item = None if result.item is None else item_json(result.item)
         print_json(
@@ -291,22 +304,23 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
 
     if prefix is not None and (start or end):
         raise click.UsageError("give --prefix, or START and END")
-    first, last = os.fsencode(start), os.fsencode(end)
-    if prefix is not None:
-        first = os.fsencode(prefix)
-        last = prefix_end(first)
-    found = attach(options["cluster"])
-    reader = _reader(found, options["node"], options["mode"], local=options["local"])
+    if prefix is None:
+        start_key = os.fsencode(start)
+        end_key = os.fsencode(end)
+    else:
+        start_key = os.fsencode(prefix)
+        end_key = prefix_end(start_key)
+    target = attach(options["cluster"])
+    reader = _reader(target, options["node"], options["mode"], local=options["local"])
     if options["revision"]:
-        past = Select(
-            first or b"\0", last or TO_THE_END, options["revision"], min(options["limit"], 1 << 62)
-        )
-        items = _past(found, past, options["timeout"], options["mode"], reader)
+        limit = min(options["limit"], 1 << 62)  # the request has 64 bits for it
+        request = Select(start_key or b"\0", end_key or TO_THE_END, options["revision"], limit)
+        items = _read_at_revision(target, request, options["timeout"], options["mode"], reader)
         _print_range(items, reader, as_json=options["as_json"])
         return
-    with _client(found, "not all keys were read") as client:
-        wanted = Range(first, last, options["limit"])
-        scan = client.scan(wanted, options["timeout"], mode=options["mode"], node=reader)
+    with _client(target, "not all keys were read") as client:
+        key_range = Range(start_key, end_key, options["limit"])
+        scan = client.scan(key_range, options["timeout"], mode=options["mode"], node=reader)
         _print_range(scan, reader, as_json=options["as_json"])
 
 
@@ -345,22 +359,23 @@ def key_of(text: str) -> bytes:
 
 
 def _value(text: str | None, path: Path | None) -> bytes:
-    """Return the value from the one place that was given."""
+    """Return the value of a put: the argument, the content of `--file`, or else standard input."""
     from node.limits import VALUE_BYTES_MAX
 
     if text is not None and path is not None:
         raise click.UsageError("give VALUE or --file, not both")
     if text is not None:
-        return _bounded(os.fsencode(text))
+        return _within_limit(os.fsencode(text))
     if path is not None:
         with path.open("rb") as file:
-            return _bounded(file.read(VALUE_BYTES_MAX + 1))
+            return _within_limit(file.read(VALUE_BYTES_MAX + 1))
     if sys.stdin.isatty():
         raise click.UsageError("give VALUE or --file, or send the value to standard input")
-    return _bounded(sys.stdin.buffer.read(VALUE_BYTES_MAX + 1))
+    return _within_limit(sys.stdin.buffer.read(VALUE_BYTES_MAX + 1))
 
 
-def _bounded(value: bytes) -> bytes:
+def _within_limit(value: bytes) -> bytes:
+    """Return a value unchanged. Raises `CommandError` if it is too large."""
     from node.limits import VALUE_BYTES_MAX
 
     if len(value) > VALUE_BYTES_MAX:
@@ -371,7 +386,7 @@ def _bounded(value: bytes) -> bytes:
 def _reader(
     cluster: LocalCluster, node: str | None, mode: ReadMode | None, *, local: bool
 ) -> NodeId | None:
-    """Return the node to read from, or None for a linearizable read."""
+    """Return the node that `--node` or `--local` chooses for a read; None lets the client choose."""
     if node is None and not local:
         return None
     from cluster.emulator.status.selectors import select
@@ -387,11 +402,8 @@ def _reader(
     if len(selection.nodes) != 1:
         raise CommandError(Exit.USAGE, f"--node {node!r} selects several nodes; name one")
     [reader] = selection.nodes
-    if (
-        mode is not None
-        and mode.needs_leader
-        and reader not in map(frame.leader, range(frame.groups))
-    ):
+    leaders = [frame.leader(group) for group in range(frame.groups)]
+    if mode is not None and mode.needs_leader and reader not in leaders:
         raise CommandError(
             Exit.USAGE,
             f"only a leader answers in this mode, and n{reader} does not lead; use --mode follower",
@@ -401,9 +413,10 @@ def _reader(
 
 @contextlib.contextmanager
 def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
-    """Yield a client whose errors become exit codes: 6 without an answer in time, else 1.
+    """Yield a client whose errors become exit codes: 6 after a timeout, otherwise 1.
 
-    `effect` says what an error means to a read; of a write the error itself knows.
+    For a read, `effect` tells the user what an error means, such as "nothing was read". For a write, the type of the error
+    says whether it may have been applied.
     """
     from cluster.client.types import ClientError, DefiniteError
 
@@ -423,9 +436,10 @@ def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
 def _writer(
     cluster: LocalCluster, key: bytes, timeout: float | None, *, yes: bool
 ) -> Iterator[Client]:
-    """Yield a client that may change a key, as in `_client`. Of a reserved key, first keep the value in a file.
+    """Yield a client for one write to `key`, whose errors become exit codes as in `_client`.
 
-    It asks only on a terminal, because scripts have always been able to change such a key by its name.
+    Before a reserved key is changed, its value is saved in a file. The user must confirm the change only on a terminal, so
+    that scripts can still make it.
     """
     from cluster.client.api import for_one_write
     from node.kv.reserved import is_reserved
@@ -436,15 +450,17 @@ def _writer(
         return
     from cluster.operate.replaced import keep_value
 
-    name, place = shlex.quote(legible(key)), cluster.spec.data_dir
+    name = shlex.quote(legible(key))
+    data_dir = cluster.spec.data_dir
     note(f"warning: {name} is reserved for raftdeck; changing it can stop logs")
     if not yes and sys.stdin.isatty() and not click.confirm("Change it?", err=True):
         raise CommandError(Exit.FAILED, "nothing was changed")
     with _client(cluster, "nothing was changed") as client:
         item = client.get(key, timeout).item
     if item is not None:
-        file, where = shlex.quote(str(keep_value(place, item))), shlex.quote(str(place))
-        note(f"to restore its value:\n  raftdeck kv put {name} --file {file} -c {where} --yes")
+        saved_file = keep_value(data_dir, item)
+        options = shlex.join(["--file", str(saved_file), "-c", str(data_dir), "--yes"])
+        note(f"to restore its value:\n  raftdeck kv put {name} {options}")
     with _client(cluster) as client:
         yield client.allowing_reserved()
 
@@ -472,31 +488,32 @@ def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> 
         raise CommandError(Exit.FAILED, text) from None
 
 
-def _past(
+def _read_at_revision(
     cluster: LocalCluster,
     request: Select,
     timeout: float | None,
     mode: ReadMode | None,
     node: NodeId | None,
 ) -> Iterator[KeyValue]:
+    """Yield the items of a past revision, which are read page by page."""
     from dataclasses import replace
 
     from cluster.client.paging import items_of
 
-    with store_of(
-        cluster, timeout, "not all keys were read" if request.end else "nothing was read"
-    ) as store:
+    effect = "not all keys were read" if request.end else "nothing was read"
+    with store_of(cluster, timeout, effect) as store:
         yield from items_of(request, replace(store, mode=mode, node=node).do)
 
 
 def _print_outcome(
-    operation: str, key: bytes, outcome: Outcome, *, as_json: bool, **more: object
+    operation: str, key: bytes, outcome: Outcome, *, as_json: bool, **extra_fields: object
 ) -> None:
+    """Print the new revision after a write, or why it had no effect. `extra_fields` go into the JSON document."""
     code = _CODES[outcome.code]
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}
-        document |= _bytes("key", key) | _bytes("found", outcome.detail)
-        print_json(document | {"revision": outcome.revision} | more)
+        document |= _json_field("key", key) | _json_field("found", outcome.detail)
+        print_json(document | {"revision": outcome.revision} | extra_fields)
         return
     if code == "OK":
         click.echo(outcome.revision)
@@ -507,8 +524,8 @@ def _print_outcome(
 def item_json(item: KeyValue) -> dict[str, Any]:
     """Return an item for JSON."""
     return (
-        _bytes("key", item.key)
-        | _bytes("value", item.value)
+        _json_field("key", item.key)
+        | _json_field("value", item.value)
         | {
             "create_revision": item.create_revision,
             "mod_revision": item.mod_revision,
@@ -517,8 +534,8 @@ def item_json(item: KeyValue) -> dict[str, Any]:
     )
 
 
-def _bytes(name: str, content: bytes) -> dict[str, str]:
-    """Return bytes as text where they are UTF-8, else as base64 under another name."""
+def _json_field(name: str, content: bytes) -> dict[str, str]:
+    """Return the JSON field `name` with the bytes as text, or `name_base64` if they are not UTF-8."""
     import base64
 
     try:

@@ -1,6 +1,7 @@
 """`raftdeck kv put --explain`: the steps of one write.
 
-The nodes tell how far its entry has come. The times are from the records that they make while somebody watches.
+Each node reports its copies of the write's log entry. A retry can create several. The times come from the trace records
+that nodes write while a client watches their messages.
 """
 
 import threading
@@ -27,10 +28,10 @@ from node.status.puts import Copy
 from node.system import cluster_time
 from wal.tools.show import place_document
 
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 LATE_US: Final = 1_000_000
 """After the answer, the other nodes get this long to store the entry, or as long as the write took."""
-_DEEDS: Final = ("sync", "commit", "apply")
+_RECORD_KINDS: Final = ("sync", "commit", "apply")
 
 
 class Step(NamedTuple):
@@ -49,72 +50,96 @@ class Explanation:
     def __init__(self, cluster: LocalCluster, key: bytes, value: bytes) -> None:
         self.steps: list[Step] = []
         """In the order of time, when `follow` has ended."""
-        self._cluster, self._key, self._value = cluster, key, value
+        self._cluster = cluster
+        self._key = key
+        self._value = value
         self._records: list[MessageRecord] = []
 
     def follow(self, put: Callable[[], Outcome]) -> Outcome:
-        """Make the put. There are steps even if it raises an error."""
-        cluster, ended = self._cluster, threading.Event()
-        cluster.messages(watch_s=LEASE_S)
+        """Call `put` while a thread observes the nodes. `steps` is filled even if `put` raises an error."""
+        cluster = self._cluster
+        put_ended = threading.Event()
+        cluster.messages(watch_s=LEASE_S)  # makes the nodes write trace records
         before = cluster.frame()
         finder = EntryFinder(cluster, before, self._key, self._value)
         with MessageFeed(cluster.run_dir) as feed, ThreadPoolExecutor(1) as pool:
-            sent = Step(_now_us(), None, "sent", f"put {shown(self._key)} = {shown(self._value)}")
+            sent_us = _now_us()
+            sent = Step(sent_us, None, "sent", f"put {shown(self._key)} = {shown(self._value)}")
 
             def collect(connection: LocalCluster) -> None:
-                deeds = (x for x in feed.take() if x.kind in _DEEDS and x.group == finder.group)
-                new = [x for x in deeds if x.at_us >= (sent.at_us or 0)]
-                self._records = merged(self._records, new)
+                new_records = [
+                    record
+                    for record in feed.take()
+                    if record.kind in _RECORD_KINDS
+                    and record.group == finder.group
+                    and record.at_us >= sent_us
+                ]
+                self._records = merged(self._records, new_records)
                 finder.poll(connection)
 
-            def watch() -> None:
-                with LocalCluster(cluster.run_dir) as own:
-                    while not ended.wait(LOOK_S):
-                        collect(own)
+            def observe() -> None:
+                with LocalCluster(cluster.run_dir) as connection:  # each thread needs its own
+                    while not put_ended.wait(POLL_S):
+                        collect(connection)
 
-            watching, last = pool.submit(watch), ("failed", "the error below says why")
+            observer = pool.submit(observe)
+            last_step = "failed"
+            last_words = "the error below says why"
             try:
                 outcome = put()
-                last = "answered", f"revision {outcome.revision}"
+                last_step = "answered"
+                last_words = f"revision {outcome.revision}"
                 return outcome
             except IndefiniteError, KeyboardInterrupt:
-                last = "failed", "no answer came; the write may still take effect"
+                last_words = "no answer came; the write may still take effect"
                 raise
             finally:
-                self.steps = [sent, Step(_now_us(), None, *last)]
-                ended.set()
+                self.steps = [sent, Step(_now_us(), None, last_step, last_words)]
+                put_ended.set()
                 with suppress(CommandError):  # the supervisor's end must not hide the put's outcome
-                    watching.result()
-                    self._finish(finder, lambda: collect(cluster), before)
+                    observer.result()
+                    self._add_node_steps(finder, lambda: collect(cluster), before)
 
-    def _finish(
+    def _add_node_steps(
         self, finder: EntryFinder, collect: Callable[[], None], before: ClusterFrame
     ) -> None:
-        """Wait a little for the nodes that the answer did not need, and add the steps of all nodes."""
-        began_us, ended_us = (step.at_us or 0 for step in self.steps)
-        until_us = ended_us + max(LATE_US, ended_us - began_us)
-        running = sum(bool(part.fresh and part.group(finder.group)) for part in before.nodes)
-        is_durable = before.knobs is None or before.knobs.is_durable
-        while True:
-            is_late = _now_us() > until_us
-            time.sleep(LOOK_S)
-            collect()
-            steps = [*steps_of(finder.copies, self._records, is_durable=is_durable)]
-            timed = [step.step for step in steps if step.at_us is not None]
-            stored = timed.count("synced") + timed.count("written")
-            is_committed = any(step.step == "committed" for step in steps)
-            is_lost = self.steps[-1].step == "failed" and not is_committed
-            if is_late or is_lost or ("applied" in timed and stored >= running):
-                break
-        if len(_effective(finder.copies)) > 1:
+        """Add the steps of all nodes to the client's two, in the order of time."""
+        steps = self._wait_for_nodes(finder, collect, before)
+        if len(_applied_indexes(finder.copies)) > 1:
             words = "another client has made the same put, so this one's entry is not known"
             steps = [Step(None, None, "unknown", words)]
         else:
             steps += _without_entry(finder, before, self._cluster.frame())
         self.steps = sorted([*self.steps, *steps], key=lambda step: step.at_us or inf)
 
+    def _wait_for_nodes(
+        self, finder: EntryFinder, collect: Callable[[], None], before: ClusterFrame
+    ) -> list[Step]:
+        """Return the nodes' steps once all have stored the entry, or after a short wait.
+
+        The answer needs only a majority, so the other nodes may still be writing.
+        """
+        sent, ended = self.steps
+        ended_us = ended.at_us or 0
+        took_us = ended_us - (sent.at_us or 0)
+        deadline_us = ended_us + max(LATE_US, took_us)
+        running = [member for member in before.nodes if member.fresh and member.group(finder.group)]
+        is_durable = before.knobs is None or before.knobs.is_durable
+        while True:
+            is_late = _now_us() > deadline_us  # checked first, so that one more poll follows it
+            time.sleep(POLL_S)
+            collect()
+            steps = list(steps_of(finder.copies, self._records, is_durable=is_durable))
+            timed = [step.step for step in steps if step.at_us is not None]
+            stored = timed.count("synced") + timed.count("written")
+            is_complete = "applied" in timed and stored >= len(running)
+            is_committed = any(step.step == "committed" for step in steps)
+            is_lost = ended.step == "failed" and not is_committed
+            if is_late or is_lost or is_complete:
+                return steps
+
     def documents(self) -> Iterator[dict[str, Any]]:
-        """Yield the steps for JSON."""
+        """Yield the steps for JSON, with their times in ms since the put was sent."""
         for at_us, node, step, words, copy in self.steps:
             ms = None if at_us is None else (at_us - (self.steps[0].at_us or 0)) / 1000
             document = {"ms": ms, "node": node, "step": step, "text": words}
@@ -127,10 +152,10 @@ class Explanation:
     def lines(self) -> Iterator[str]:
         """Yield the steps as a table."""
         yield f"{'MS':>8}  {'WHO':<6}  STEP"
-        for each in self.documents():
-            ms = "–" if each["ms"] is None else f"{each['ms']:,.2f}"
-            who = NUMBERED(each["node"]) if each["node"] else "client"
-            yield f"{ms:>8}  {who:<6}  {each['step']:<9}  {each['text']}"
+        for row in self.documents():
+            ms = "–" if row["ms"] is None else f"{row['ms']:,.2f}"
+            who = NUMBERED(row["node"]) if row["node"] else "client"
+            yield f"{ms:>8}  {who:<6}  {row['step']:<9}  {row['text']}"
 
 
 def steps_of(
@@ -139,55 +164,81 @@ def steps_of(
     *,
     is_durable: bool = True,
 ) -> Iterator[Step]:
-    """Yield what the nodes did with the put. The records are those of its group."""
-    decisive = _decisive(copies)
-    stored, how = "synced", "its fsync has returned"
-    if not is_durable:
-        stored, how = "written", "without an fsync (--sync off): a power cut can lose it"
-    having: dict[int, Copy] = {}
-    for node, own in ((node, own) for node, own in copies.items() if own):
-        copy = next((x for x in own if (x.index, x.term) == decisive), own[0])
-        words = f"entry {copy.index} of term {copy.term}"
-        sync = None
-        if copy.position is not None:
-            words += ", at {segment}:{byte}".format_map(place_document(copy.position))
-            # An earlier sync of the same index was that of a discarded entry.
-            syncs = _records_of(records, "sync", {node: copy})
-            sync = syncs[-1][0] if syncs else None
-        if (copy.index, copy.term) == decisive:
-            having[node] = copy
-        elif decisive is not None:
-            words += "; another attempt was committed"
-        if len(own) > 1:
-            words += f"; the log has the same put {len(own)} times"
-        appended_us = sync.at_us - sync.fields["took_us"] if sync else None
-        yield Step(appended_us, node, "appended", words, copy)
-        if copy.position is not None:
-            yield Step(sync.at_us if sync else None, node, stored, how)
-    if committed := {node: copy for node, copy in having.items() if copy.is_committed}:
-        yield _first_step(records, "commit", committed, "committed", f"a majority has {stored} it")
-    if applied := {node: copy for node, copy in having.items() if copy.effect}:
+    """Yield what the nodes did with the put: each one's append and sync, then the first commit and apply.
+
+    `copies` has each node's log entries with this put, and `records` the trace of its Raft group.
+    """
+    deciding = _deciding_entry(copies)
+    deciding_copies: dict[int, Copy] = {}
+    for node, node_copies in copies.items():
+        if not node_copies:
+            continue
+        matching = [copy for copy in node_copies if (copy.index, copy.term) == deciding]
+        remarks = ""
+        if matching:
+            deciding_copies[node] = matching[0]
+        elif deciding is not None:
+            remarks += "; another attempt was committed"
+        if len(node_copies) > 1:
+            remarks += f"; the log has the same put {len(node_copies)} times"
+        shown_copy = (matching or node_copies)[0]
+        yield from _storage_steps(node, shown_copy, remarks, records, is_durable=is_durable)
+    if committed := {node: copy for node, copy in deciding_copies.items() if copy.is_committed}:
+        words = f"a majority has {'synced' if is_durable else 'written'} it"
+        yield _first_step(records, "commit", committed, "committed", words)
+    if applied := {node: copy for node, copy in deciding_copies.items() if copy.effect}:
         effect = next(iter(applied.values())).effect
         words = "to its key-value store" if effect is Effect.APPLIED else f"no effect: {effect}"
         yield _first_step(records, "apply", applied, "applied", words)
 
 
-def _effective(copies: Mapping[int, Sequence[Copy]]) -> set[int]:
+def _storage_steps(
+    node: int, copy: Copy, remarks: str, records: Sequence[MessageRecord], *, is_durable: bool
+) -> Iterator[Step]:
+    """Yield a node's append of an entry, and its sync if the entry has reached the WAL."""
+    entry = f"entry {copy.index} of term {copy.term}"
+    if copy.position is None:
+        yield Step(None, node, "appended", entry + remarks, copy)
+        return
+    appended_us = None
+    stored_us = None
+    if syncs := _records_of(records, "sync", {node: copy}):
+        sync, _ = syncs[-1]  # an earlier sync of the same index was that of a discarded entry
+        stored_us = sync.at_us
+        appended_us = sync.at_us - sync.fields["took_us"]
+    position = "{segment}:{byte}".format_map(place_document(copy.position))
+    yield Step(appended_us, node, "appended", f"{entry}, at {position}{remarks}", copy)
+    if is_durable:
+        yield Step(stored_us, node, "synced", "its fsync has returned")
+    else:
+        words = "without an fsync (--sync off): a power cut can lose it"
+        yield Step(stored_us, node, "written", words)
+
+
+def _applied_indexes(copies: Mapping[int, Sequence[Copy]]) -> set[int]:
     """Return the indexes of the entries that took effect. One put has at most one."""
-    return {x.index for own in copies.values() for x in own if x.effect is Effect.APPLIED}
+    return {
+        copy.index
+        for node_copies in copies.values()
+        for copy in node_copies
+        if copy.effect is Effect.APPLIED
+    }
 
 
-def _decisive(copies: Mapping[int, Sequence[Copy]]) -> tuple[int, int] | None:
+def _deciding_entry(copies: Mapping[int, Sequence[Copy]]) -> tuple[int, int] | None:
     """Return index and term of the committed entry that took effect, or else of the first committed one."""
-    committed = [copy for own in copies.values() for copy in own if copy.is_committed]
-    best = min(committed, key=lambda x: (x.effect is not Effect.APPLIED, x.index), default=None)
-    return None if best is None else (best.index, best.term)
+    committed = [
+        copy for node_copies in copies.values() for copy in node_copies if copy.is_committed
+    ]
+    applied = [copy for copy in committed if copy.effect is Effect.APPLIED]
+    first = min(applied or committed, key=lambda copy: copy.index, default=None)
+    return None if first is None else (first.index, first.term)
 
 
 def _records_of(
     records: Sequence[MessageRecord], kind: str, copies: Mapping[int, Copy]
 ) -> list[tuple[MessageRecord, int]]:
-    """Return the records of a kind that cover a copy, each with its node."""
+    """Return the trace records of one kind whose range of entries includes a node's copy, each with that node."""
     return [
         (record, node)
         for record in records
@@ -200,27 +251,32 @@ def _records_of(
 def _first_step(
     records: Sequence[MessageRecord], kind: str, copies: Mapping[int, Copy], step: str, words: str
 ) -> Step:
-    """Return a step that the nodes of `copies` have all taken, for the first of them."""
-    for record, node in _records_of(records, kind, copies):
-        return Step(record.at_us, node, step, words)
-    return Step(None, min(copies), step, words)
+    """Return `step` for the node in `copies` that took it first. Without a trace record, its time is unknown."""
+    matching = _records_of(records, kind, copies)
+    if not matching:
+        return Step(None, min(copies), step, words)
+    record, node = matching[0]
+    return Step(record.at_us, node, step, words)
 
 
 def _without_entry(finder: EntryFinder, before: ClusterFrame, now: ClusterFrame) -> Iterator[Step]:
-    """Yield a step for each node of the group that has not shown the entry."""
-    earlier = {part.node: part.process for part in before.nodes}
-    for part in now.nodes:
-        node, process = part.node, part.process
-        if finder.copies.get(node) or (part.snapshot and not part.group(finder.group)):
+    """Yield a step for each node of the group that has not reported the entry, with the reason."""
+    earlier_processes = {member.node: member.process for member in before.nodes}
+    for member in now.nodes:
+        node = member.node
+        is_outside_group = member.snapshot and not member.group(finder.group)
+        if finder.copies.get(node) or is_outside_group:
             continue
-        old = earlier.get(node)
-        is_unchanged = old is not None and (old.state, old.starts) == (
-            process.state,
-            process.starts,
+        earlier = earlier_processes.get(node)
+        was_down_throughout = (
+            earlier is not None
+            and member.process.state is not ProcessState.RUNNING
+            and member.process.state == earlier.state
+            and member.process.starts == earlier.starts
         )
         if node in finder.searched:
             yield Step(None, node, "missing", "it is not in its log")
-        elif is_unchanged and process.state is not ProcessState.RUNNING:
+        elif was_down_throughout:
             yield Step(None, node, "missing", "the node does not run")
         else:
             yield Step(None, node, "unknown", "the node has not told whether it has the entry")

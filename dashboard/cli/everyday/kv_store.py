@@ -11,8 +11,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from itertools import count
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import click
 
@@ -44,20 +43,25 @@ _FIELDS: Final[dict[str, model.Field]] = {
     "value": "value", "version": "version", "create": "create_revision", "mod": "mod_revision",
     "lease": "lease",
 }  # fmt: skip
+_OPERATORS: Final[dict[str, Literal["=", "!=", "<", ">"]]] = {
+    "=": "=", "==": "=", "!=": "!=", "<": "<", ">": ">",
+}  # fmt: skip
 _COMPARE: Final = re.compile(rf"\s*({'|'.join(_FIELDS)})\((.+?)\)\s*(!=|==?|<|>)(.*)")
 _REVISION: Final = click.IntRange(1)
 _lease_argument: Final = click.argument("number", metavar="LEASE", callback=lease_id)
 
 
-_common: Final = all_of(timeout_option, cluster_option, json_option)
+_common_options: Final = all_of(timeout_option, cluster_option, json_option)
 
 
-def _do(request: model.Write | model.Read, options: dict[str, Any]) -> StoreResult:
+def _send(request: model.Write | model.Read, options: dict[str, Any]) -> StoreResult:
+    """Send one request to the cluster that the options name, and return its result."""
     with store_of(attach(options["cluster"]), options["timeout"]) as store:
         return store.do(request)
 
 
-def _show(options: dict[str, Any], text: str, **document: object) -> None:
+def _print_result(options: dict[str, Any], text: str, **document: object) -> None:
+    """Print the result of a verb: `text` unless it is empty, or with `--json` the fields in `document`."""
     if options["as_json"]:
         print_json({"schema": KV_SCHEMA, "op": click.get_current_context().info_name, **document})
     elif text:
@@ -79,7 +83,7 @@ def _show(options: dict[str, Any], text: str, **document: object) -> None:
     metavar="STEP",
     help="Run this step if a condition does not hold.",
 )
-@_common
+@_common_options
 def txn(
     compares: Sequence[str], then: Sequence[str], otherwise: Sequence[str], **options: Any
 ) -> int:
@@ -93,54 +97,82 @@ def txn(
     """  # noqa: D301 - click needs the character
     if not (compares or then or otherwise):
         raise click.UsageError("give at least one --if, --then or --else")
-    request = Txn([*map(_compare, compares)], [*map(_step, then)], [*map(_step, otherwise)])
-    result = _do(request, options)
-    done = zip(request.then if result.succeeded else request.otherwise, result.results, strict=True)
-    deleted = "".join(f"; {one.count:,} deleted" for step, one in done if isinstance(step, Delete))
-    note(
-        f"{'succeeded' if result.succeeded else 'a condition failed'}; revision {result.revision}{deleted}"
+    request = Txn(
+        [_parse_compare(text) for text in compares],
+        [_parse_step(text) for text in then],
+        [_parse_step(text) for text in otherwise],
     )
-    lines = [f"{legible(x.key)}\t{legible(x.value)}" for one in result.results for x in one.items]
-    steps = [{"count": one.count, "items": [*map(item_json, one.items)]} for one in result.results]
-    _show(
+    result = _send(request, options)
+    note(_txn_headline(request, result))
+    items = [item for step in result.results for item in step.items]
+    step_documents = [
+        {"count": step.count, "items": [item_json(item) for item in step.items]}
+        for step in result.results
+    ]
+    _print_result(
         options,
-        "\n".join(lines),
+        "\n".join(f"{legible(item.key)}\t{legible(item.value)}" for item in items),
         succeeded=result.succeeded,
         revision=result.revision,
-        results=steps,
+        results=step_documents,
     )
     return int(Exit.HELD if result.succeeded else Exit.FAILED)
 
 
-def _compare(text: str) -> Compare:
-    found: Any = _COMPARE.fullmatch(text)
-    with contextlib.suppress(ValueError):
-        if found:
-            (key,), (word,) = shlex.split(found[2]), shlex.split(found[4])
-            field = _FIELDS[found[1]]
-            operand = (
-                os.fsencode(word) if field == "value" else int(word, 16 if field == "lease" else 10)
-            )
-            if isinstance(operand, bytes) or abs(operand) < 1 << 63:
-                return Compare(key_of(key), field, found[3].replace("==", "="), operand)
+def _txn_headline(request: Txn, result: StoreResult) -> str:
+    """Say whether the conditions held, the new revision, and how many keys each `del` removed."""
+    parts = ["succeeded" if result.succeeded else "a condition failed"]
+    parts.append(f"revision {result.revision}")
+    steps = request.then if result.succeeded else request.otherwise
+    for step, step_result in zip(steps, result.results, strict=True):
+        if isinstance(step, Delete):
+            parts.append(f"{step_result.count:,} deleted")
+    return "; ".join(parts)
+
+
+def _parse_compare(text: str) -> Compare:
+    """Parse a condition of `--if`, such as `value(colour) = blue`."""
+    if match := _COMPARE.fullmatch(text):
+        field_name, quoted_key, operator, quoted_operand = match.groups()
+        field = _FIELDS[field_name]
+        with contextlib.suppress(ValueError):  # bad quotes, several words, or a bad number
+            (key,) = shlex.split(quoted_key)
+            (word,) = shlex.split(quoted_operand)
+            operand = _parse_operand(word, field)
+            return Compare(key_of(key), field, _OPERATORS[operator], operand)
     raise click.UsageError(f"--if {text!r}: write it like 'value(colour) = blue' or 'mod(a) > 7'")
 
 
-def _step(text: str) -> Step:
-    with contextlib.suppress(ValueError):
+def _parse_operand(word: str, field: model.Field) -> bytes | int:
+    """Parse what a field is compared with: bytes, the hexadecimal id of a lease, or a number. Raises ValueError."""
+    if field == "value":
+        return os.fsencode(word)
+    number = int(word, 16 if field == "lease" else 10)
+    if abs(number) >= 1 << 63:
+        raise ValueError(f"{word} does not fit into 64 bits")
+    return number
+
+
+def _parse_step(text: str) -> Step:
+    """Parse a step of `--then` or `--else`, such as `put owner me`."""
+    with contextlib.suppress(ValueError):  # a quote is not closed
         match shlex.split(text):
-            case ["get" | "del" as word, "--prefix", key] | [
-                "get" | "del" as word,
-                key,
-                "--prefix",
-            ]:
-                return (Select if word == "get" else Delete)(*with_prefix(os.fsencode(key)))
+            case ["get", "--prefix", prefix] | ["get", prefix, "--prefix"]:
+                return Select(*with_prefix(os.fsencode(prefix)))
+            case ["del", "--prefix", prefix] | ["del", prefix, "--prefix"]:
+                return Delete(*with_prefix(os.fsencode(prefix)))
             case [_, *words] if any(word.startswith("--") for word in words):
-                pass  # taken as a key, an option could delete the wrong range
+                pass  # refused below: taken as a key, an unknown option could delete a wrong range
             case ["put", key, value]:
                 return Put(key_of(key), os.fsencode(value))
-            case ["get" | "del" as word, key, *end] if len(end) <= 1:
-                return (Select if word == "get" else Delete)(key_of(key), os.fsencode("".join(end)))
+            case ["get", key]:
+                return Select(key_of(key), b"")
+            case ["get", key, end]:
+                return Select(key_of(key), os.fsencode(end))
+            case ["del", key]:
+                return Delete(key_of(key), b"")
+            case ["del", key, end]:
+                return Delete(key_of(key), os.fsencode(end))
     raise click.UsageError(
         f"{text!r}: a step is put KEY VALUE, get KEY [END], or del KEY [END]; END may be --prefix"
     )
@@ -148,11 +180,13 @@ def _step(text: str) -> Step:
 
 @verb("compact", example="raftdeck kv compact 2")
 @click.argument("revision", type=_REVISION)
-@_common
+@_common_options
 def compact(revision: int, **options: Any) -> None:
     """Discard the history before REVISION. The keys stay."""
-    result = _do(model.Compact(min(revision, 1 << 62)), options)
-    _show(options, f"the history begins at {revision}", oldest=revision, revision=result.revision)
+    result = _send(model.Compact(min(revision, 1 << 62)), options)
+    _print_result(
+        options, f"the history begins at {revision}", oldest=revision, revision=result.revision
+    )
 
 
 @verb(
@@ -168,7 +202,7 @@ def compact(revision: int, **options: Any) -> None:
 @click.option(
     "--progress", is_flag=True, help="Also print the current revision of the watch, every 5 s."
 )
-@_common
+@_common_options
 def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None:
     """Print every change of KEY, of the keys up to END, or of all keys, in order, until Ctrl-C.
 
@@ -177,47 +211,58 @@ def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None
     """
     if prefix is not None and key is not None:
         raise click.UsageError("give --prefix, or KEY and END")
-    keys = (
-        with_prefix(os.fsencode(prefix or "")) if key is None else (key_of(key), os.fsencode(end))
-    )
-    numbers, told = count(1), time.monotonic()
+    if key is None:
+        key_range = with_prefix(os.fsencode(prefix or ""))
+    else:
+        key_range = key_of(key), os.fsencode(end)
+    printed = 0
+    last_progress_s = time.monotonic()
     with store_of(attach(options["cluster"]), options["timeout"], "the watch has ended") as store:
-        for result in _resuming(store, keys, options["revision"] or 0):
+        for result in _watch_through_outages(store, key_range, options["revision"] or 0):
             for event in result.events:
                 kind = "put" if event.item.version else "delete"
                 if options["only"] in (None, kind):
                     _print_event(event.item.mod_revision, kind, event, options)
-                    if next(numbers) == options["most"]:
+                    printed += 1
+                    if printed == options["most"]:
                         return
-            if options["progress"] and time.monotonic() > told + PROGRESS_S:
-                _print_event(
-                    min(result.revision, result.next_event[0] - 1), "progress", None, options
-                )
-                told = time.monotonic()
+            if options["progress"] and time.monotonic() > last_progress_s + PROGRESS_S:
+                # Report only a revision whose events have all been delivered.
+                next_revision = result.next_event[0]
+                _print_event(min(result.revision, next_revision - 1), "progress", None, options)
+                last_progress_s = time.monotonic()
 
 
-def _resuming(store: Store, keys: tuple[bytes, bytes], revision: int) -> Iterator[StoreResult]:
-    """Watch, and wait while the running cluster has no quorum."""
+def _watch_through_outages(
+    store: Store, keys: tuple[bytes, bytes], revision: int
+) -> Iterator[StoreResult]:
+    """Yield the results of a watch. While the cluster has no quorum, retry from the next revision."""
     while True:
         try:
             for result in store.watch(*keys, revision):
                 revision = result.next_event[0]
                 yield result
         except NoQuorumError:
-            if not revision:
+            if not revision:  # the watch has not begun, so there is nothing to continue
                 raise
+            # This raises an error if the cluster has stopped, which ends the retries.
             attach(click.get_current_context().params["cluster"]).close()
             note(f"no quorum; the watch will continue at revision {revision}")
 
 
 def _print_event(revision: int, kind: str, event: KeyEvent | None, options: dict[str, Any]) -> None:
+    """Print one line of a watch. `event` is None for a progress line."""
     if options["as_json"]:
-        items = {"item": event.item, "previous": event.previous} if event else {}
-        document = {name: item and item_json(item) for name, item in items.items()}
-        click.echo(json.dumps({"schema": KV_SCHEMA, "op": kind, "revision": revision, **document}))
+        document: dict[str, object] = {"schema": KV_SCHEMA, "op": kind, "revision": revision}
+        if event:
+            document["item"] = item_json(event.item)
+            document["previous"] = item_json(event.previous) if event.previous else None
+        click.echo(json.dumps(document))
     else:
-        texts = map(legible, (event.item.key, event.item.value) if event else ())
-        click.echo("\t".join([str(revision), kind, *texts]))
+        columns = [str(revision), kind]
+        if event:
+            columns += [legible(event.item.key), legible(event.item.value)]
+        click.echo("\t".join(columns))
 
 
 @verb_group("lease", example="raftdeck kv lease grant 10\nraftdeck kv put here yes --lease ID")
@@ -227,48 +272,48 @@ def lease() -> None:
 
 @verb("grant", example="raftdeck kv lease grant 60")
 @click.argument("seconds", type=click.IntRange(model.TTL_S_MIN, model.TTL_S_MAX))
-@_common
+@_common_options
 def grant(seconds: int, **options: Any) -> None:
     """Create a lease that expires after SECONDS. Prints its id."""
-    result = _do(model.Grant(seconds), options)
-    _show(options, f"{result.lease:x}", lease=f"{result.lease:x}", ttl_s=result.ttl_s)
+    result = _send(model.Grant(seconds), options)
+    _print_result(options, f"{result.lease:x}", lease=f"{result.lease:x}", ttl_s=result.ttl_s)
 
 
 @verb("revoke", example="raftdeck kv lease revoke 2a")
 @_lease_argument
-@_common
+@_common_options
 def revoke(number: int, **options: Any) -> None:
     """End a lease now, and delete its keys. Prints the revision."""
-    revision = _do(model.Revoke(number), options).revision
-    _show(options, str(revision), revision=revision)
+    revision = _send(model.Revoke(number), options).revision
+    _print_result(options, str(revision), revision=revision)
 
 
 @verb("renew", example="raftdeck kv lease renew 2a")
 @_lease_argument
-@_common
+@_common_options
 def renew(number: int, **options: Any) -> None:
     """Renew a lease for its full time to live."""
-    result = _do(model.KeepAlive(number), options)
-    _show(options, f"{result.ttl_s} s left", ttl_s=result.ttl_s)
+    result = _send(model.KeepAlive(number), options)
+    _print_result(options, f"{result.ttl_s} s left", ttl_s=result.ttl_s)
 
 
 @verb("show", example="raftdeck kv lease show 2a")
 @_lease_argument
-@_common
+@_common_options
 def show(number: int, **options: Any) -> None:
     """Print the time that a lease has left, and its keys."""
-    result = _do(model.TimeToLive(number, keys=True), options)
+    result = _send(model.TimeToLive(number, keys=True), options)
     keys = [legible(item.key) for item in result.items]
     text = "\n".join([f"{result.left_s} of {result.ttl_s} s left", *keys])
-    _show(options, text, left_s=result.left_s, ttl_s=result.ttl_s, keys=keys)
+    _print_result(options, text, left_s=result.left_s, ttl_s=result.ttl_s, keys=keys)
 
 
 @verb("ls", example="raftdeck kv lease ls")
-@_common
+@_common_options
 def list_leases(**options: Any) -> None:
     """Print the ids of all leases."""
-    ids = [f"{number:x}" for number in _do(model.ReadSummary(leases=True), options).leases]
-    _show(options, "\n".join(ids), leases=ids)
+    ids = [f"{number:x}" for number in _send(model.ReadSummary(leases=True), options).leases]
+    _print_result(options, "\n".join(ids), leases=ids)
 
 
 for _command in (grant, renew, revoke, show, list_leases):
@@ -294,7 +339,7 @@ for _command in (grant, renew, revoke, show, list_leases):
     metavar="S",
     help="Give up after S seconds. [never]",
 )
-@_common
+@_common_options
 def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **options: Any) -> int:
     """Wait for a lock. Hold it while COMMAND runs, or until Ctrl-C.
 
@@ -308,35 +353,38 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
     check_scripts(command)
     with (
         store_of(attach(options["cluster"]), options["timeout"]) as store,
-        store.lease(ttl, lost.set) as own,
+        store.lease(ttl, lost.set) as own_lease,
     ):
         try:
             with progress.showing("waiting for the lock"):
-                held = store.acquire(key_of(name), own, math.inf if wait is None else wait)
+                held = store.acquire(key_of(name), own_lease, math.inf if wait is None else wait)
         except TimeoutError as error:
             raise CommandError(Exit.FAILED, f"{name}: {error}") from None
         if command:
             code = _run_until(lost, command, held.token)
         else:
-            _show(options, str(held.token), token=held.token, key=legible(held.key))
-            code = int(lost.wait())
+            _print_result(options, str(held.token), token=held.token, key=legible(held.key))
+            lost.wait()  # until the lease is lost, or Ctrl-C
+            code = Exit.FAILED
         if lost.is_set():
             raise CommandError(Exit.FAILED, f"the lock {name} is lost: its lease was not renewed")
     return code
 
 
 def _run_until(lost: threading.Event, command: Sequence[str], token: int) -> int:
+    """Run a command with the fencing token, and stop it if the lease is `lost`. Return its exit code as a shell would."""
     with file_errors(command[0], Exit.USAGE):
         process = subprocess.Popen(command, env=os.environ | {"RAFTDECK_LOCK_TOKEN": str(token)})
-    before = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
+    previous_handler = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
     try:
         while process.poll() is None and not lost.wait(0.02):
             continue
     finally:
-        signal.signal(signal.SIGHUP, before)
+        signal.signal(signal.SIGHUP, previous_handler)
+        # These calls do nothing if the command has ended.
         process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(END_S)
         process.kill()
     code = process.wait()
-    return code if code >= 0 else 128 - code
+    return code if code >= 0 else 128 - code  # a negative code is the number of a signal

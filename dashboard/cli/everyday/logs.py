@@ -3,8 +3,9 @@
 import os
 import sys
 import time
+from collections.abc import Iterable
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
@@ -14,6 +15,9 @@ from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option
+
+if TYPE_CHECKING:
+    from cluster.emulator.spec import ClusterSpec
 
 TAIL_BYTES_MAX: Final = 8 << 20
 FOLLOW_S: Final = 0.2
@@ -43,50 +47,58 @@ def logs(selector: str, lines: int, follow: bool, cluster: str | None) -> None:
             files[name] = path.open("rb")
     if not files:
         raise CommandError(Exit.FAILED, f"no log yet: {', '.join(map(str, paths.values()))}")
-    width = max(map(len, files)) if len(files) > 1 else 0
+    name_width = max(map(len, files)) if len(files) > 1 else 0  # a single node needs no prefix
     try:
         for name, file in files.items():
-            _print(name, width, _last_lines(file, lines))
+            _print(name, name_width, _last_lines(file, lines))
         while follow:
             time.sleep(FOLLOW_S)
             for name, file in files.items():
-                _print(name, width, _new_lines(file))
+                _print(name, name_width, _new_lines(file))
     finally:
         for file in files.values():
             file.close()
 
 
 def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
-    """Return the log files by node name, of a running cluster or of a data directory."""
+    """Return the log files of the selected nodes by name. The cluster may be running or stopped."""
     from cluster.emulator.local import data_dir_named
     from cluster.emulator.spec import load_spec
     from cluster.emulator.status.selectors import select
 
+    nodes: Iterable[int]
     try:
-        found = attach(cluster)
+        running = attach(cluster)
     except CommandError as error:
-        spec = load_spec(place) if cluster and (place := data_dir_named(cluster)) else None
+        data_dir = data_dir_named(cluster) if cluster else None
+        spec = load_spec(data_dir) if data_dir else None
         if spec is None or error.exit_code is not Exit.NO_CLUSTER:
             raise
-        names = {
-            spec.names(number): number for number in sorted(spec.node_ids, key=spec.names.digit)
-        }
-        selector = spec.names.renamed(selector)
-        if selector not in names and selector != "all":
-            raise CommandError(
-                Exit.USAGE, f"no node {selector!r}; choose from: {', '.join(names)}, all"
-            ) from None
-        nodes = tuple(spec.node_ids) if selector == "all" else (names[selector],)
+        nodes = _select_stopped(spec, selector)
     else:
-        spec, nodes = found.spec, select(selector, found.last_frame()).nodes
+        spec = running.spec
+        nodes = select(selector, running.last_frame()).nodes
     return {
-        spec.names(number): spec.node_dir(number) / "node.log"
-        for number in sorted(nodes, key=spec.names.digit)
+        spec.names(node): spec.node_dir(node) / "node.log"
+        for node in sorted(nodes, key=spec.names.digit)
     }
 
 
-def _print(name: str, width: int, lines: list[bytes]) -> None:
-    prefix = f"{name:<{width}} | ".encode() if width else b""
+def _select_stopped(spec: ClusterSpec, selector: str) -> list[int]:
+    """Return the selected nodes of a stopped cluster. They have no roles, so only a name or "all" can select them."""
+    by_name = {spec.names(node): node for node in sorted(spec.node_ids, key=spec.names.digit)}
+    name = spec.names.renamed(selector)
+    if name == "all":
+        return list(by_name.values())
+    if name not in by_name:
+        text = f"no node {name!r}; choose from: {', '.join(by_name)}, all"
+        raise CommandError(Exit.USAGE, text) from None
+    return [by_name[name]]
+
+
+def _print(name: str, name_width: int, lines: list[bytes]) -> None:
+    """Print the lines of one node, each after its name unless `name_width` is 0. A terminal gets them escaped."""
+    prefix = f"{name:<{name_width}} | ".encode() if name_width else b""
     content = b"".join(prefix + line + b"\n" for line in lines)
     click.echo(printable(content, keep="\n\t") if sys.stdout.isatty() else content, nl=False)
 
@@ -95,12 +107,12 @@ def _last_lines(file: BinaryIO, count: int) -> list[bytes]:
     """Return the last lines, and leave the file at its end."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - TAIL_BYTES_MAX))
-    found = file.read().splitlines()
-    return found[-count:] if count else []
+    lines = file.read().splitlines()
+    return lines[-count:] if count else []
 
 
 def _new_lines(file: BinaryIO) -> list[bytes]:
-    """Return the whole lines written since the last call; begin again in a file that was cut."""
+    """Return the complete lines written since the last call. A truncated file is read from its start."""
     if os.fstat(file.fileno()).st_size < file.tell():
         file.seek(0)
     position = file.tell()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.services.common.listening import Health
     from dashboard.sources.source import FrameSource
 
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 CLEAR: Final = "\x1b[H\x1b[2J"
 
 
@@ -74,93 +74,112 @@ def status(
         _watch(cluster, group, **options)
         return
     from cluster.common.exits import CommandError, Exit
-    from cluster.common.files.refusals import describe_refusals, read_refusals
-    from cluster.emulator.local import outline_of
 
     conditions = view.conditions.parse_conditions(wait) if wait else None
-    found = attach(cluster)
-    problem = None
+    target = attach(cluster)
+    wait_error = None
     progress.step(f"waiting up to {timeout:g} s for {wait}" if wait else "waiting for the nodes")
     try:
-        frame = found.frame() if conditions is None else found.wait_for(conditions, timeout)
+        frame = target.frame() if conditions is None else target.wait_for(conditions, timeout)
     except CommandError as error:
         if error.exit_code is not Exit.NO_QUORUM:
             raise
-        frame, problem = found.frame(), error
+        wait_error = error  # raised after the status is printed, which shows what is missing
+        frame = target.frame()
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
-    outline = outline_of(found)
-    services = _services(found) if outline.services else {}
-    refusals = read_refusals(found.run_dir)
     if options["as_json"]:
         from cluster.emulator.status.servers import user_document
 
-        mode = {
-            "realistic": outline.has_gateway and outline.realistic,
-            "failover_ms": outline.failover_ms,
-        }
-        ports: dict[str, Any] = {"refused": [x._asdict() for x in refusals]} if refusals else {}
-        if services:
-            ports["services"] = {name: health._asdict() for name, health in services.items()}
-        print_json(user_document(frame) | _verdicts(frame, group) | mode | ports)
+        print_json(user_document(frame) | _derived_fields(frame, group) | _gateway_fields(target))
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
-        if outline.has_gateway:
-            note(f"timers: {_gateway_timers(found.spec, frame)}")
-        for name, health in services.items():
+        _note_gateways(target, frame)
+    if wait_error is not None:
+        raise wait_error
+
+
+def _gateway_fields(cluster: LocalCluster) -> dict[str, object]:
+    """Return the JSON fields for the gateways: their mode, the users that they refused, and their health."""
+    from cluster.common.files.refusals import read_refusals
+    from cluster.emulator.local import outline_of
+
+    outline = outline_of(cluster)
+    fields: dict[str, object] = {
+        "realistic": outline.has_gateway and outline.realistic,
+        "failover_ms": outline.failover_ms,
+    }
+    services = _probe_services(cluster) if outline.services else {}
+    if refusals := read_refusals(cluster.run_dir):
+        fields["refused"] = [refusal._asdict() for refusal in refusals]
+    if services:
+        fields["services"] = {name: health._asdict() for name, health in services.items()}
+    return fields
+
+
+def _note_gateways(cluster: LocalCluster, frame: ClusterFrame) -> None:
+    """Print the timers and the health of the gateways, and the users that they refused."""
+    from cluster.common.files.refusals import describe_refusals, read_refusals
+    from cluster.emulator.local import outline_of
+
+    outline = outline_of(cluster)
+    if outline.has_gateway:
+        note(f"timers: {_gateway_timers(cluster.spec, frame)}")
+    if outline.services:
+        for name, health in _probe_services(cluster).items():
             note(f"{name}: {health.text}")
-        for line in describe_refusals(refusals):
-            note(line)
-    if problem is not None:
-        raise problem
+    for line in describe_refusals(read_refusals(cluster.run_dir)):
+        note(line)
 
 
-def _services(cluster: LocalCluster) -> dict[str, Health]:
+def _probe_services(cluster: LocalCluster) -> dict[str, Health]:
+    """Ask each service of the cluster, such as the schema registry, whether it answers."""
     from cluster.services.common.listening import probe
 
     return {name: probe(cluster, name) for name in cluster.spec.services}
 
 
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
+    """Print the tables of nodes and Kafka partitions on stdout, and the summary and faults on stderr."""
     from cluster.emulator.status import kafka
+    from cluster.emulator.status.symbols import in_ascii
+    from cluster.emulator.status.tables import aligned, status_table
+
+    printable = in_ascii if ascii_only else str
+    width = _terminal_size().columns if sys.stdout.isatty() else None
+    click.echo(printable(status_table(frame, group, width)))
+    partitions = [partition for partition in kafka.partitions(frame) if not partition.is_internal]
+    if partitions:
+        headings = [column.upper() for column in kafka.COLUMNS]
+        rows = [kafka.cells(frame, partition) for partition in partitions]
+        click.echo(printable("\n" + aligned(headings, rows, frozenset({"EPOCH"}))))
+    if kafka.is_real(frame):
+        note(printable(kafka.summary(frame)))
+    note(printable("\n".join(_summary_lines(frame, group))))
+    for fault in frame.faults:
+        if fault.left_ms is not None:
+            note(printable(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
+
+
+def _summary_lines(frame: ClusterFrame, group: int) -> list[str]:
+    """Return the lines below the table: health, problems of logs, settings, metrics and emulated hardware."""
     from cluster.emulator.status.dlog import troubles, without_sequencer
     from cluster.emulator.status.figures import figure_lines, return_lines
-    from cluster.emulator.status.symbols import in_ascii
-    from cluster.emulator.status.tables import (
-        aligned,
-        commit_delay_note,
-        headline,
-        knob_lines,
-        status_table,
-    )
+    from cluster.emulator.status.tables import commit_delay_note, headline, knob_lines
 
-    shown = in_ascii if ascii_only else str
-    width = _terminal_size().columns if sys.stdout.isatty() else None
-    click.echo(shown(status_table(frame, group, width)))
-    if rows := [kafka.cells(frame, row) for row in kafka.partitions(frame) if not row.is_internal]:
-        click.echo(
-            shown("\n" + aligned([x.upper() for x in kafka.COLUMNS], rows, frozenset({"EPOCH"})))
-        )
-    if kafka.is_real(frame):
-        note(shown(kafka.summary(frame)))
-    knobs = knob_lines(frame.knobs, frame.load, frame.kind, commit_delay_note(frame))
-    knobs += figure_lines(frame, group)
-    knobs += return_lines(frame)
+    lines = [headline(frame, group), *troubles(frame), *without_sequencer(frame)]
+    lines += knob_lines(frame.knobs, frame.load, frame.kind, commit_delay_note(frame))
+    lines += figure_lines(frame, group)
+    lines += return_lines(frame)
     if frame.emulation:
         from cluster.emulator.status.hardware import hardware_lines
 
-        knobs += hardware_lines(frame, group)
-    note(
-        shown(
-            "\n".join([headline(frame, group), *troubles(frame), *without_sequencer(frame), *knobs])
-        )
-    )
-    for fault in frame.faults:
-        if fault.left_ms is not None:
-            note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
+        lines += hardware_lines(frame, group)
+    return lines
 
 
 def _gateway_timers(spec: ClusterSpec, frame: ClusterFrame) -> str:
+    """Describe the timeouts that decide how long a client of etcd's or Kafka's API waits for a failover."""
     from cluster.emulator.status.tables import missing_brokers
     from cluster.services.etcd.peers import election_s
 
@@ -179,15 +198,15 @@ def _terminal_size() -> os.terminal_size:
     return shutil.get_terminal_size()
 
 
-def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
-    """Return what the JSON document has beside the frame."""
+def _derived_fields(frame: ClusterFrame, group: int) -> dict[str, Any]:
+    """Return the JSON fields that are computed from a frame, such as the leader and the healthy nodes."""
     from dataclasses import asdict
 
     from cluster.emulator.status.dlog import stopped
     from cluster.emulator.status.parts import leaders_by_part
     from cluster.emulator.status.readiness import spare_nodes
 
-    found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
+    obstacles = ((member.node, frame.obstacle(member.node, group)) for member in frame.nodes)
     emulated = {}
     if frame.emulation:
         from cluster.emulator.status.hardware import hardware_document
@@ -200,11 +219,13 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "leaders_by_part": leaders_by_part(frame),
         "healthy": frame.healthy(group),
         "learners": frame.learners(group),
-        "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
+        "obstacles": [
+            {"node": node, "reason": reason.value} for node, reason in obstacles if reason
+        ],
         "may_fail": max(0, spare_nodes(frame, group)) if frame.kind.runs_raft else None,
-        "lags": [asdict(lag) for part in frame.nodes if (lag := frame.lag(part.node, group))],
+        "lags": [asdict(lag) for member in frame.nodes if (lag := frame.lag(member.node, group))],
         "late": frame.late(group),
-        "returns": [part.way_back.document() for part in frame.nodes if part.way_back],
+        "returns": [member.way_back.document() for member in frame.nodes if member.way_back],
         "stopped_logs": stopped(frame),
     }
 
@@ -212,6 +233,7 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
 def _watch(
     cluster: str | None, group: int, *, plain_lines: bool, ascii_only: bool, as_json: bool
 ) -> None:
+    """Run `status --watch`: follow a cluster until Ctrl-C, or until it stops."""
     from cluster.common.exits import CommandError, Exit
     from cluster.emulator.local import find_run_dir
     from cluster.emulator.supervisor.control import refuse_other_version
@@ -223,14 +245,14 @@ def _watch(
     refuse_other_version(run_dir)
     source = LiveSource(run_dir, back_ms=0)
     try:
-        lines = plain_lines or not sys.stdout.isatty()
-        _follow(source, group, plain_lines=lines, ascii_only=ascii_only)
+        plain_lines = plain_lines or not sys.stdout.isatty()
+        _follow(source, group, plain_lines=plain_lines, ascii_only=ascii_only)
     finally:
         source.close()
 
 
 def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: bool) -> None:
-    """Print until interrupted, or until the cluster is gone."""
+    """Print a line for each change, or redraw the main screen once a second, until the cluster is gone."""
     from cluster.emulator.status.narrator import narrate
     from cluster.emulator.status.symbols import in_ascii
     from dashboard.presenter.view import Size
@@ -245,17 +267,17 @@ def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: b
         film = Film(Size(width, height - 1), theme=theme, group=group, ascii_only=ascii_only)
         for frame in _new_frames(source):
             click.echo(CLEAR + film(frame))
-            time.sleep(1 - LOOK_S)
+            time.sleep(1 - POLL_S)
     note(source.problem or "")
 
 
 def _new_frames(source: FrameSource) -> Iterator[ClusterFrame]:
-    """Yield each frame as it comes, until no more will."""
-    before = 0
+    """Yield each new frame of the cluster, until the source reports a problem."""
+    last_sequence = 0
     while source.problem is None:
         frame = source.latest()
-        if frame is None or frame.sequence == before:
-            time.sleep(LOOK_S)
+        if frame is None or frame.sequence == last_sequence:
+            time.sleep(POLL_S)
             continue
-        before = frame.sequence
+        last_sequence = frame.sequence
         yield frame

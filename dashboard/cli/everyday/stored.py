@@ -31,46 +31,53 @@ def ls(every: bool, as_json: bool) -> None:
     """
     from cluster.common.files.known import how_to_begin, known_clusters
     from cluster.emulator.local import remove_leftovers
-    from cluster.emulator.status.tables import aligned
     from cluster.operate.stored import look_at
 
     removed = remove_leftovers()
-    stored = [each for _, path in known_clusters() if (each := look_at(path)) is not None]
-    found = [each for each in stored if every or each.holder is not None]
+    stored = [cluster for _, path in known_clusters() if (cluster := look_at(path)) is not None]
+    listed = [cluster for cluster in stored if every or cluster.holder is not None]
     if as_json:
-        clusters = [_described(each) for each in found]
-        print_json({"schema": "raftdeck.ls/1", "clusters": clusters, "removed": removed})
+        documents = [_cluster_document(cluster) for cluster in listed]
+        print_json({"schema": "raftdeck.ls/1", "clusters": documents, "removed": removed})
         return
     for name in removed:
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
-    if not found:
+    if not listed:
         stopped = f"; {len(stored)} stopped: raftdeck ls --all" if stored else ""
         note(f"no cluster is running{stopped}; {how_to_begin()}")
         return
-    rows = [
-        [
-            each.name,
-            "running" if each.holder else "stopped",
-            f"{each.disk_bytes / 1e6:,.1f}",
-            time.strftime("%Y-%m-%d %H:%M", time.localtime(each.used_unix_s)),
-            str(each.data_dir),
-        ]
-        for each in found
-    ]
-    click.echo(aligned(["CLUSTER", "STATE", "MB", "LAST USED", "DATA"], rows, frozenset({"MB"})))
-    if any(each.holder is None for each in found):
+    click.echo(_table(listed))
+    if any(cluster.holder is None for cluster in listed):
         note("to delete a stopped cluster: raftdeck rm NAME")
 
 
-def _described(found: StoredCluster) -> dict[str, Any]:
+def _table(clusters: list[StoredCluster]) -> str:
+    """Return the table of `ls`, with a row for each cluster."""
+    from cluster.emulator.status.tables import aligned
+
+    rows = [
+        [
+            cluster.name,
+            "running" if cluster.holder else "stopped",
+            f"{cluster.disk_bytes / 1e6:,.1f}",
+            time.strftime("%Y-%m-%d %H:%M", time.localtime(cluster.used_unix_s)),
+            str(cluster.data_dir),
+        ]
+        for cluster in clusters
+    ]
+    return aligned(["CLUSTER", "STATE", "MB", "LAST USED", "DATA"], rows, frozenset({"MB"}))
+
+
+def _cluster_document(cluster: StoredCluster) -> dict[str, Any]:
+    """Return one cluster for `ls --json`."""
     return {
-        "name": found.name,
-        "cluster_id": found.cluster_id,
-        "supervisor_pid": found.holder.pid if found.holder else None,
-        "run_dir": found.holder.run_dir if found.holder else None,
-        "data_dir": str(found.data_dir),
-        "disk_bytes": found.disk_bytes,
-        "used_unix_ms": int(found.used_unix_s * 1000),
+        "name": cluster.name,
+        "cluster_id": cluster.cluster_id,
+        "supervisor_pid": cluster.holder.pid if cluster.holder else None,
+        "run_dir": cluster.holder.run_dir if cluster.holder else None,
+        "data_dir": str(cluster.data_dir),
+        "disk_bytes": cluster.disk_bytes,
+        "used_unix_ms": int(cluster.used_unix_s * 1000),
     }
 
 
@@ -90,37 +97,42 @@ def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> 
     """
     from cluster.operate.stored import find_stored, in_use, remove_data
 
-    found = list({each.data_dir: each for each in map(find_stored, clusters)}.values())
-    for each in found:
-        if each.holder is not None:
-            raise in_use(each.data_dir, each.holder)
+    # Two arguments may name the same directory.
+    targets = list({cluster.data_dir: cluster for cluster in map(find_stored, clusters)}.values())
+    for cluster in targets:
+        if cluster.holder is not None:
+            raise in_use(cluster.data_dir, cluster.holder)
     if not yes:
-        _ask(found)
+        _confirm(targets)
     removed = []
-    for each in found:
-        removed.append(remove_data(each.data_dir, only_here=only_here))
+    for cluster in targets:
+        removed.append(remove_data(cluster.data_dir, only_here=only_here))
         if not as_json:
             _say_removed(removed[-1])
     if as_json:
         documents = [
             {
-                "data_dir": str(one.data_dir),
-                "freed_bytes": one.freed_bytes,
-                "left": one.left,
-                "left_on_hosts": one.unreached,
+                "data_dir": str(removal.data_dir),
+                "freed_bytes": removal.freed_bytes,
+                "left": removal.left,
+                "left_on_hosts": removal.unreached,
             }
-            for one in removed
+            for removal in removed
         ]
         print_json({"schema": "raftdeck.rm/1", "removed": documents})
 
 
-def _ask(found: list[StoredCluster]) -> None:
-    """Return if a person agrees; else end the verb."""
-    lines = (f"{each.name}: {each.disk_bytes / 1e6:,.1f} MB in {each.data_dir}" for each in found)
+def _confirm(clusters: list[StoredCluster]) -> None:
+    """List the clusters, and ask the user to confirm their removal. Raises `CommandError` otherwise."""
+    lines = (
+        f"{cluster.name}: {cluster.disk_bytes / 1e6:,.1f} MB in {cluster.data_dir}"
+        for cluster in clusters
+    )
     confirm_removal("\n".join([*lines, "Remove this data permanently?"]))
 
 
 def _say_removed(removed: Removed) -> None:
+    """Report how much space a removal freed, and what it had to leave."""
     click.echo(f"removed {removed.data_dir}: {removed.freed_bytes / 1e6:,.1f} MB freed")
     for place in removed.unreached:
         note(

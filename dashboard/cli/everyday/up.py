@@ -1,4 +1,4 @@
-"""`raftdeck up`, `down`."""
+"""`raftdeck up` and `raftdeck down`: start and stop a cluster."""
 
 import contextlib
 import threading
@@ -146,7 +146,7 @@ def up(
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
     server = own_client.take_for_load(settings, servers.take_server(settings))
     program = guests.take_program(settings) or server
-    if server and server.server and settings["name"] is settings["data"] is None:
+    if server and server.server and settings["name"] is None and settings["data"] is None:
         settings["name"] = server.server.name
     if record is not None:
         settings["recording_bytes"] = RECORDING_BYTES if record else 0
@@ -178,6 +178,7 @@ def up(
 
 
 def _launch(spec: ClusterSpec, program: NodeProgram | None) -> LocalCluster:
+    """Start the supervisor, which starts the nodes, and return the connection to it."""
     from cluster.common.files.paths import run_dir_of
     from cluster.emulator.local import LocalCluster
     from cluster.emulator.supervisor.control import refuse_other_version
@@ -194,10 +195,13 @@ def _launch(spec: ClusterSpec, program: NodeProgram | None) -> LocalCluster:
 def _hand_over(
     cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool
 ) -> None:
-    """Announce a cluster, and leave it running. Ctrl-C still stops it, but a closed stdout does not."""
+    """For `--detach`: announce a cluster, and leave it running.
+
+    Ctrl-C during the announcement still stops the cluster. An error of stdout does not.
+    """
     try:
         _announce(cluster, frame, ready_s, as_json=as_json)
-        for event in frame.events:  # `_watch` shows all events
+        for event in frame.events:  # without --detach, `_watch` prints these
             if event.kind == "doubt":
                 note(f"warning: {event.text}")
     except KeyboardInterrupt as error:
@@ -207,6 +211,7 @@ def _hand_over(
 
 
 def _warn_of_settings(spec: ClusterSpec) -> None:
+    """Warn of ports that other users can reach, and of timers that do not fit the emulated hardware."""
     from cluster.emulator.knobs.hardware import setting_warnings
     from cluster.emulator.knobs.timers import fitting_timers, timer_warning
     from node.config import ETCD_ELECTION_MS, OWNER
@@ -220,14 +225,19 @@ def _warn_of_settings(spec: ClusterSpec) -> None:
     if spec.kind.runs_raft:
         if warning := timer_warning(spec.timers_at(slow=False), spec.hardware):
             note(f"warning: {warning}")
-    elif (needed_ms := fitting_timers(spec.hardware).election_ms_min) > ETCD_ELECTION_MS:
+        return
+    needed_ms = fitting_timers(spec.hardware).election_ms_min
+    if needed_ms > ETCD_ELECTION_MS:
         note(
             f"warning: these nodes keep their own timers, and this hardware needs an election timeout of about {needed_ms} ms"
         )
 
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
-    """Make the spec of what was given, over what the data directory holds, over defaults."""
+    """Return the spec of the cluster to start.
+
+    The `given` settings take precedence over those in the data directory, and those over the defaults.
+    """
     from cluster.common.files.paths import DEFAULT_NAME, default_data_dir
     from cluster.emulator.knobs.hardware import unfitted_spec, with_hardware, with_zero_as
     from cluster.emulator.knobs.timers import names_timeouts, with_fitting_timers
@@ -240,17 +250,21 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     else:
         data_dir = default_data_dir(given.get("name", DEFAULT_NAME))
     undo_interrupted_recovery(data_dir)
-    found = load_spec(data_dir)
-    base = unfitted_spec(found) if found else ClusterSpec(given.get("name", DEFAULT_NAME), data_dir)
-    if given.get("guests"):  # n0 has the last number, and the regions may decide which that is
-        nodes = with_hardware(with_zero_as(given, 1), found).get("nodes", base.nodes)
+    stored = load_spec(data_dir)
+    base = (
+        unfitted_spec(stored) if stored else ClusterSpec(given.get("name", DEFAULT_NAME), data_dir)
+    )
+    if given.get("guests"):
+        # A user's nodes count from n0, which internally has the highest number. So first find the
+        # number of nodes, which --regions may set, and then translate n0 in the settings.
+        nodes = with_hardware(with_zero_as(given, 1), stored).get("nodes", base.nodes)
         given = with_zero_as(given, nodes)
-    given = with_hardware(given, found)
-    policy = {name: given.pop(name) for name in _POLICY if name in given}
-    changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
+    given = with_hardware(given, stored)
+    policy_fields = {name: given.pop(name) for name in _POLICY if name in given}
+    changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy_fields)}
     changes["keeps_timers"] = base.keeps_timers or names_timeouts(given)
     spec = replace(base, **with_fitting_timers(changes, base))
-    require_extras(spec)  # here, so that an installation is no part of the time of the start
+    require_extras(spec)  # before the launch, so that an installation does not count as start time
     try:
         require(CODECS[spec.compression])
     except MissingCodecError as error:
@@ -259,7 +273,10 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
 
 
 def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> SyncPolicy:
-    """Return the log policy with some fields changed; usage error if they contradict."""
+    """Return the WAL policy of `base`, changed by the text of `--wal` and then by single fields.
+
+    Raises `CommandError` if the fields contradict each other.
+    """
     from wal.policy import policy_of_text
 
     words = (f"{name}={value}" for name, value in changes.items())
@@ -270,64 +287,28 @@ def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> Sy
 
 
 def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool) -> None:
+    """Print that a cluster is ready, with its addresses and its data directory."""
     from cluster.emulator.local import node_error
-    from cluster.emulator.status.parts import leaders_line
-    from cluster.emulator.status.servers import title_of
 
-    leader = frame.leader()
     spec = cluster.spec
-    out = [part for part in frame.nodes if not part.process.state.alive]
-    for part in out:
-        note(f"{node_error(part, names=spec.names)}")
+    down = [member for member in frame.nodes if not member.process.state.alive]
+    for member in down:
+        note(str(node_error(member, names=spec.names)))
     if as_json:
-        document = {
-            "schema": "raftdeck.up/1",
-            "name": spec.name,
-            "cluster_id": spec.cluster_id,
-            "nodes": len(frame.nodes),
-            "out": [part.node for part in out],
-            "groups": spec.groups,
-            "leader": leader,
-            "ready_s": round(ready_s, 3),
-            "supervisor_pid": cluster.supervisor_pid,
-            "run_dir": str(cluster.run_dir),
-            "data_dir": str(spec.data_dir),
-            "metrics": cluster.metrics_url() if spec.metrics else None,
-            **{str(x): cluster.service_url(x) if x in spec.services else None for x in SERVICES},
-            "server": spec.server or None,
-            "endpoints": {
-                name: {NUMBERED(node): address for node, address in addresses.items()}
-                for name, addresses in _endpoints(cluster).items()
-            },
-        }
-        print_json(document)
+        print_json(_up_document(cluster, frame, [member.node for member in down], ready_s))
         return
-    nodes = len(frame.nodes)
-    count = f"{nodes - len(out)} of {nodes}" if out else f"{nodes}"
-    state = "messages and timers are held" if spec.hold else "no leader"
-    if leader:
-        state = f"{spec.names(leader)} leads"
-    if spec.parts:
-        state = ", ".join(filter(None, (f"running {title_of(frame)}", leaders_line(frame))))
-    elif spec.server:
-        state = f"running {title_of(frame)}" + (f", {state}" if leader else "")
-    elif not spec.kind.runs_raft:
-        state = f"the workload is {spec.workload}" if spec.workload else "no workload"
-    click.echo(
-        f"cluster {spec.name}: {count} node{('s' if nodes != 1 else '')} up, {state}, ready in {ready_s:.2f} s"
-    )
+    total = len(frame.nodes)
+    count = f"{total - len(down)} of {total}" if down else f"{total}"
+    noun = "node" if total == 1 else "nodes"
+    state = _state_phrase(spec, frame)
+    click.echo(f"cluster {spec.name}: {count} {noun} up, {state}, ready in {ready_s:.2f} s")
     for name, addresses in _endpoints(cluster).items():
         click.echo(f"{name}: {','.join(addresses.values())}")
     for service in spec.services:
         click.echo(f"{service}: {cluster.service_url(service)}")
     if spec.metrics:
         click.echo(f"metrics: {cluster.metrics_url()}")
-    for host in sorted({part.process.host for part in frame.nodes if part.process.host}):
-        own = [spec.names(part.node) for part in frame.nodes if part.process.host == host]
-        is_vital = 2 * len(own) >= nodes
-        click.echo(
-            f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
-        )
+    _print_hosts(spec, frame)
     if spec.hardware:
         from cluster.emulator.status.hardware import described
 
@@ -336,8 +317,68 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     note(f"to watch it: raftdeck dash {spec.name}")
 
 
+def _up_document(
+    cluster: LocalCluster, frame: ClusterFrame, down_nodes: list[int], ready_s: float
+) -> dict[str, object]:
+    """Return a cluster that has become ready, for `up --json`."""
+    spec = cluster.spec
+    service_urls = {
+        str(service): cluster.service_url(service) if service in spec.services else None
+        for service in SERVICES
+    }
+    return {
+        "schema": "raftdeck.up/1",
+        "name": spec.name,
+        "cluster_id": spec.cluster_id,
+        "nodes": len(frame.nodes),
+        "out": down_nodes,
+        "groups": spec.groups,
+        "leader": frame.leader(),
+        "ready_s": round(ready_s, 3),
+        "supervisor_pid": cluster.supervisor_pid,
+        "run_dir": str(cluster.run_dir),
+        "data_dir": str(spec.data_dir),
+        "metrics": cluster.metrics_url() if spec.metrics else None,
+        **service_urls,
+        "server": spec.server or None,
+        "endpoints": {
+            name: {NUMBERED(node): address for node, address in addresses.items()}
+            for name, addresses in _endpoints(cluster).items()
+        },
+    }
+
+
+def _state_phrase(spec: ClusterSpec, frame: ClusterFrame) -> str:
+    """Say what the nodes run and which of them leads, as in "running etcd, n2 leads"."""
+    from cluster.emulator.status.parts import leaders_line
+    from cluster.emulator.status.servers import title_of
+
+    leader = frame.leader()
+    leads = f"{spec.names(leader)} leads" if leader else ""
+    if spec.parts or spec.server:
+        running = f"running {title_of(frame)}"
+        leaders = leaders_line(frame) if spec.parts else leads
+        return f"{running}, {leaders}" if leaders else running
+    if not spec.kind.runs_raft:
+        return f"the workload is {spec.workload}" if spec.workload else "no workload"
+    if leads:
+        return leads
+    return "messages and timers are held" if spec.hold else "no leader"
+
+
+def _print_hosts(spec: ClusterSpec, frame: ClusterFrame) -> None:
+    """With `--on`, print the nodes of each host. Warn of a host without which no majority is left."""
+    hosts = {member.process.host for member in frame.nodes if member.process.host}
+    for host in sorted(hosts):
+        names = [spec.names(member.node) for member in frame.nodes if member.process.host == host]
+        line = f"host {host}: {', '.join(names)}"
+        if 2 * len(names) >= len(frame.nodes):
+            line += "; warning: the cluster stops if this host fails"
+        click.echo(line)
+
+
 def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
-    """Return the addresses by API; for a recipe without one, by port."""
+    """Return each node's address for each API. A recipe without an API has the names of its ports instead."""
     spec = cluster.spec
     if spec.server and not spec.apis:
         from cluster.testing.kinds.server.layout import every_address
@@ -347,7 +388,7 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
 
 
 def _give_up(cluster: LocalCluster, error: BaseException) -> None:
-    """End a cluster whose `up` failed or was interrupted; the last line says where the data is."""
+    """Stop a cluster whose `up` failed or was interrupted. After Ctrl-C, name its data and end the command."""
     interrupted = isinstance(error, KeyboardInterrupt)
     if interrupted:
         note("stopping …")
@@ -364,20 +405,22 @@ def _watch(cluster: LocalCluster) -> None:
     from node.system.processes import Process
 
     note("Ctrl-C ends the cluster; its data stays.")
-    with contextlib.suppress(ProcessLookupError):  # it has ended already
-        supervisor, seen, ended = Process(cluster.supervisor_pid), 0, False
+    with contextlib.suppress(ProcessLookupError):  # the supervisor has already ended
+        supervisor = Process(cluster.supervisor_pid)
+        last_sequence = 0
+        ended = False
         while not ended:
-            with contextlib.suppress(CommandError):  # it is ending
-                for event in cluster.events(seen):
-                    seen = event.sequence
+            with contextlib.suppress(CommandError):  # the supervisor is stopping
+                for event in cluster.events(last_sequence):
+                    last_sequence = event.sequence
                     note(event.text + (f" → {event.effect}" if event.effect else ""))
             ended = supervisor.wait(0.25)
-    _say_how_it_ended(cluster)
+    _check_clean_exit(cluster)
     note(f"data: {cluster.spec.data_dir}")
 
 
-def _say_how_it_ended(cluster: LocalCluster) -> None:
-    """Return if the supervisor left in good order, else clean up and say so."""
+def _check_clean_exit(cluster: LocalCluster) -> None:
+    """If the supervisor was killed, remove its run directory and raise `CommandError`."""
     from cluster.emulator.local import remove_leftovers
 
     if cluster.run_dir.name in remove_leftovers():
@@ -411,55 +454,57 @@ def down(cluster: str | None, as_json: bool) -> None:
         return
     try:
         run_dir = find_run_dir(cluster)
-        found = attach(str(cluster) if cluster else None)
+        target = attach(str(cluster) if cluster else None)
     except OtherVersionError:
         holder = end_cluster_in(find_run_dir(cluster), _DOWN)
         _say_down(holder.name, holder.data_dir, as_json=as_json)
         return
     except CommandError as error:
-        if holder := _end_lost(cluster):
+        if holder := _end_without_run_dir(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)
             return
-        if not removed or (cluster is not None and cluster not in removed):
-            if error.exit_code is Exit.NO_CLUSTER and (text := _nothing_to_stop(cluster)):
-                raise NoClusterError(text) from None
-            raise
-        _say_down(removed[0], None, as_json=as_json)
-        return
-    notice = threading.Timer(SILENT_S, note, [_SLOW_STOP])
-    notice.start()
+        if removed and (cluster is None or cluster in removed):  # its supervisor had died
+            _say_down(removed[0], None, as_json=as_json)
+            return
+        if error.exit_code is Exit.NO_CLUSTER and (text := _nothing_to_stop(cluster)):
+            raise NoClusterError(text) from None
+        raise
+    slow_stop_notice = threading.Timer(SILENT_S, note, [_SLOW_STOP])
+    slow_stop_notice.start()
     try:
-        found.down(reason=_DOWN)
+        target.down(reason=_DOWN)
     finally:
-        notice.cancel()
-    _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
+        slow_stop_notice.cancel()
+    _say_down(run_dir.name, str(target.spec.data_dir), as_json=as_json)
 
 
 def _nothing_to_stop(cluster: str | None) -> str:
-    """Say why a cluster has stopped by itself, without the usual advice to start it; empty if it has not."""
+    """Return the error of `down` for a cluster that has stopped by itself, with the reason; otherwise ""."""
     from cluster.common.files.known import known_clusters, stop_reason
     from cluster.common.files.paths import list_runs
     from cluster.emulator.local import data_dir_named
 
     if cluster is None and any(run.alive for run in list_runs()):
         return ""
-    places = [data_dir_named(cluster)] if cluster else [path for _, path in known_clusters()]
-    why = "; ".join(text for place in places if place and (text := stop_reason(place)))
-    return why and f"nothing to stop: {why}"
+    data_dirs = [data_dir_named(cluster)] if cluster else [path for _, path in known_clusters()]
+    reasons = [stop_reason(data_dir) for data_dir in data_dirs if data_dir]
+    text = "; ".join(reason for reason in reasons if reason)
+    return f"nothing to stop: {text}" if text else ""
 
 
-def _end_lost(name: str | None) -> Holder | None:
-    """End the cluster that `ls` shows as running, although its run directory is gone."""
+def _end_without_run_dir(name: str | None) -> Holder | None:
+    """Stop a running cluster whose run directory was deleted. Return its lock's holder; None if there is no such cluster."""
     from cluster.common.files.known import known_clusters
     from cluster.common.files.paths import holder_of_data
     from cluster.emulator.local import end_cluster_of
 
-    named = [path for each, path in known_clusters() if name in (None, each)]
-    running = [path for path in named if holder_of_data(path)]
+    data_dirs = [path for cluster, path in known_clusters() if name in (None, cluster)]
+    running = [path for path in data_dirs if holder_of_data(path)]
     return end_cluster_of(running[0]) if len(running) == 1 else None
 
 
 def _say_down(name: str, data_dir: str | None, *, as_json: bool) -> None:
+    """Report that a cluster has stopped. `data_dir` is None if its supervisor had died before."""
     if as_json:
         print_json({"schema": "raftdeck.down/1", "name": name, "data_dir": data_dir})
     elif data_dir is None:
