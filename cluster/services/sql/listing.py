@@ -33,10 +33,10 @@ TABLE_LOGS: Final = {
 }
 """Such a log says which of the files beside and below it belong to the table."""
 _NO_DATA: Final = re.compile(
-    r"(?:readme|licen[cs]e)(?:\.txt)?|.*\.(?:md|rst|html|pdf|png|jpe?g|svg|py|ipynb|sql|sh|ya?ml|toml|log|crc)",
+    r"(?:readme|licen[cs]e)(?:\.txt)?|.*\.(?:md|rst|html|pdf|png|jpe?g|svg|py|ipynb|sql|sh|ya?ml|toml|log|crc|~\d+~)",
     re.I,
 )
-"""The names of documents, pictures and programs. Any other file may have rows."""
+"""The names of documents, pictures, programs and numbered backups. Any other file may have rows."""
 Listing = dict[Path, dict[str, str]]
 """Files, each with the keys and values of its KEY=VALUE directories."""
 

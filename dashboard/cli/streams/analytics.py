@@ -105,7 +105,6 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
-    kind = QUERY_RESULT
     form = RAW_CSV if form == "csv" and options["raw"] else form
     for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
         if signal.getsignal(number) is not signal.SIG_IGN:
@@ -113,7 +112,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     if query is not None:
         _go_on_in_new_session(output)
         if output is not None:
-            _check_result(query, kind, output)
+            _check_result(query, QUERY_RESULT, output)
     step = "" if query is None else "running the query"
     with progress.showing(step), _warehouse(options) as warehouse:
         if query is None:
@@ -121,7 +120,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
         elif output is None:
             _answer(warehouse, query, form, sys.stdout.buffer)
         else:
-            _answer_to_file(warehouse, query, form, kind, output)
+            _answer_to_file(warehouse, query, form, QUERY_RESULT, output)
             note(f"wrote {output}")
 
 

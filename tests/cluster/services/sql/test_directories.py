@@ -3,6 +3,7 @@
 import os
 import subprocess
 from datetime import date, datetime
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -318,6 +319,13 @@ def test_a_column_of_numbers_and_text_in_different_parquet_files_is_not_sorted_a
 )
 def test_only_the_tables_of_a_query_can_take_in_its_result(query, names):
     assert file_names_in(query) == names
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+def test_the_backup_of_a_replaced_output_is_not_a_part_of_its_directory(suffix):
+    write(f"t/a.{suffix}")
+    Path(f"t/a.{suffix}.~1~").write_bytes(Path(f"t/a.{suffix}").read_bytes())
+    assert read("t")[0] == {"n": [1]}
 
 
 def test_only_a_result_of_a_whole_directory_is_marked(tmp_path):
