@@ -106,7 +106,8 @@ class ActiveFault:
         strikes = sum(self.strikes.values())
         counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
         if self.bypass or self.doubt:
-            strikes, counted = 0, BYPASSED + (self.bypass or self.doubt)
+            strikes = 0
+            counted = BYPASSED + (self.bypass or self.doubt)
         is_timed = stands and self.until_ns != FOREVER
         return FaultTruth(
             number=self.number,
@@ -186,7 +187,8 @@ class ActiveFault:
     def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
         """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
         draws = Stream(self.seed, "shape")
-        going, returning = draws.shuffled(self.nodes), draws.shuffled(self.nodes)
+        going = draws.shuffled(self.nodes)
+        returning = draws.shuffled(self.nodes)
         step_ns = self.option("for_ms") * MS // (2 * len(going) - 1)
         return [
             replace(

@@ -50,7 +50,8 @@ def churn(
     `replayed` waits until `change` can trust the status of the nodes.
     """
     draws = Stream(fault.seed, "churn")
-    movable, count = set(fault.nodes), fault.option("count")
+    movable = set(fault.nodes)
+    count = fault.option("count")
     while not fault.is_over:
         yield from replayed()
         movable.update(change(count, ()))

@@ -285,7 +285,8 @@ def _client(
 def _by_hand(example: str, help: str, counts: str) -> Action:
     """Declare a verb for held messages. Its selector names their senders."""
     options = {"to": None, "messages": None, "how_many": 1, "message_id": None}
-    name, line = f"net-{example.split(maxsplit=1)[0]}", f"raftdeck net {example}"
+    name = f"net-{example.split(maxsplit=1)[0]}"
+    line = f"raftdeck net {example}"
     return Action(
         name, help, line, "net", None, _RUNNING, options=options, counts=counts, simulation=_NO_HAND
     )

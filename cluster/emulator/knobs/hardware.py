@@ -100,12 +100,15 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
 
 def setting_warnings(settings: object, names: Collection[str] = SETTINGS) -> list[str]:
     """Return a warning for each of these valid settings that may not mean what the user thinks."""
-    texts, found = texts_of(settings), []
-    disk, client = texts["disk"], texts["client_region"]
+    texts = texts_of(settings)
+    found = []
+    disk = texts["disk"]
+    client = texts["client_region"]
     if "disk" in names and (rates := notation.with_rate_units(disk)) != disk:
         found.append(f"disk {disk} is read as {rates}: it sets the disk's speed, not its size")
     if "client_region" in names and client:
-        regions, pairs = _names(texts["regions"]), notation.read_round_trips(texts["round_trips"])
+        regions = _names(texts["regions"])
+        pairs = notation.read_round_trips(texts["round_trips"])
         if client not in regions.union(notation.KNOWN_REGIONS, *pairs):
             found.append(
                 f"the client region {client!r} has no nodes{notation.region_hint(client, regions)},"
@@ -147,7 +150,8 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
     """Complete the settings of a cluster that starts: places, default timers, and a tracer. Raises `UsageError`."""
     if not any(texts_of(spec).values()):
         return spec
-    texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec
+    texts = merged(texts_of(NodeSettings()), texts_of(spec))
+    members = stored or spec
     check_named_nodes(texts, max(members.last_node, *members.node_ids))
     learners = {node: members.hardware.region(node) for node in members.learners}
     voters = [node for node in members.node_ids if node not in learners]
@@ -206,7 +210,8 @@ def _over(before: str, given: str) -> str:
 
 def _without_lost_regions(texts: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
     """Return the texts without what they say about the regions that a change removes."""
-    regions, client = given.get("regions", texts["regions"]), texts["client_region"]
+    regions = given.get("regions", texts["regions"])
+    client = texts["client_region"]
     moves_client = "client_region" in given or not regions
     gone = _names(texts["regions"]) | ({client} if moves_client else set())
     gone -= {*_names(regions), given.get("client_region", "")}

@@ -93,7 +93,8 @@ def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
 
 def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
     """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest of the fullest region, and leaders last."""
-    leaders, healthy = {frame.leader(group) for group in range(frame.groups)}, frame.healthy()
+    leaders = {frame.leader(group) for group in range(frame.groups)}
+    healthy = frame.healthy()
     order = sorted(members, key=lambda node: (node not in healthy, node not in leaders, node))
     fullness = crowding(frame.hardware, order)
     order.sort(key=lambda node: (node not in healthy, fullness[node]))

@@ -73,7 +73,9 @@ def places_of_new(
 
 def crowding(hardware: Hardware, nodes: Sequence[int]) -> dict[int, float]:
     """Return for each node how full its region is with the nodes before it. The highest should leave first."""
-    shares, sizes, found = Counter(hardware.seats), Counter[str](), {}
+    shares = Counter(hardware.seats)
+    sizes = Counter[str]()
+    found = {}
     for node in nodes:
         region = hardware.region(node)
         found[node] = sizes[region] / max(1, shares[region])

@@ -167,10 +167,8 @@ class Knob:
         """Say why the knob does not work with this kind of node; empty if it does."""
         if self.name in kind.knobs:
             return ""
-        reasons, part = (
-            kind.refused_knobs,
-            {"records": "load", "timers": "log", "leader": "log"}.get(self.part, self.part),
-        )
+        reasons = kind.refused_knobs
+        part = {"records": "load", "timers": "log", "leader": "log"}.get(self.part, self.part)
         return reasons.get(self.name) or reasons.get(part) or kind.not_offered
 
     def lacks_effect(self, knobs: Knobs) -> str:
@@ -205,7 +203,8 @@ class Knob:
         return value
 
     def _number(self, given: object) -> float:
-        number, is_whole = given, self.kind in ("N", "BYTES", "PERCENT")
+        number = given
+        is_whole = self.kind in ("N", "BYTES", "PERCENT")
         if isinstance(given, str):
             if self.may_be_unlimited and given.strip().lower() in ("unlimited", "max"):
                 return 0

@@ -74,7 +74,8 @@ def refitted(
     timers: Timers, before: Hardware, after: Hardware, usual: Timers = OWN_TIMERS
 ) -> Timers:
     """Return the timers on other hardware. Default timeouts become its defaults, and so does a default heartbeat."""
-    old, new = fitting_timers(before, usual), fitting_timers(after, usual)
+    old = fitting_timers(before, usual)
+    new = fitting_timers(after, usual)
     if timers._replace(heartbeat_ms=old.heartbeat_ms) != old:
         return timers
     is_chosen = old.heartbeat_ms != timers.heartbeat_ms < new.election_ms_min

@@ -65,7 +65,9 @@ def cast(
     """
     waiting = iter(events)
     event = next(waiting, None)
-    begin, at, used = -1, 0.0, 0
+    begin = -1
+    at = 0.0
+    used = 0
     before: list[str] = []
     for frame in frames:
         lines: list[str] = []
@@ -121,11 +123,14 @@ def _row_changes(row: int, old: list[_Cell], new: list[_Cell]) -> str:
     A few unchanged cells cost less than moving the cursor.
     """
     changed = [at for at, cell in enumerate(new) if cell != old[at]]
-    found, style, last = "", "", -GAP
+    found = ""
+    style = ""
+    last = -GAP
     for at in changed:
         if at - last >= GAP:
             found += f"{_PLAIN if found else ''}\x1b[{row + 1};{at + 1}H"
-            style, last = "", at - 1
+            style = ""
+            last = at - 1
         for sign_style, sign in new[last + 1 : at + 1]:
             if sign_style != style:
                 found += (_PLAIN if style else "") + sign_style

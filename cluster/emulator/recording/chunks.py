@@ -95,7 +95,8 @@ def _header(start: bytes) -> tuple[str, RunHeader]:
 
 def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
     """Return a temporary database with one run, and the damage found. Raises `CommandError`."""
-    database, damage = open_temporary(), []
+    database = open_temporary()
+    damage = []
     try:
         with database:
             database.execute("INSERT INTO runs VALUES (1, ?, ?, ?, ?, ?)", astuple(run.header))

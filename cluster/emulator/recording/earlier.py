@@ -53,7 +53,8 @@ def _of_processes(
     for place, event in enumerate(events):
         if event.kind not in _VERBS or event.node is None:
             continue
-        name, number = names(event.node), next(numbers)
+        name = names(event.node)
+        number = next(numbers)
         end = next((x for x in events[place:] if x.node == event.node and x.kind in _ENDS), None)
         if end is not None and end.kind == "removed":
             continue  # the knob `nodes` shows it

@@ -159,7 +159,8 @@ class Recording(Closing):
         if number is not None and 1 <= number <= len(old):
             database, cut = convert(old[number - 1])
             recording = cls(old[number - 1].paths[0], database, number, earlier=number - 1)
-            recording._is_converted, recording._chunk_damage = True, (*damage, *cut)
+            recording._is_converted = True
+            recording._chunk_damage = (*damage, *cut)
             return recording
         found = _open_at(place)
         if found is None:

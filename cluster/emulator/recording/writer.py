@@ -210,11 +210,13 @@ class _Writer:
         self._gap = None
         if self.stopped:
             self._tell(f"recording resumed: {self._missing:,} frames are missing")
-        self.stopped, self._missing = False, 0
+        self.stopped = False
+        self._missing = 0
 
     def close(self) -> None:
         """Close the file."""
-        database, self._database = self._database, None
+        database = self._database
+        self._database = None
         if database is not None:
             with contextlib.suppress(sqlite3.Error):  # a full disk may refuse again
                 database.close()
@@ -226,7 +228,8 @@ class _Writer:
         if time.monotonic() - self._settled_at >= self._settle_s:
             with contextlib.suppress(*READ_ERRORS):  # the frames are safe in the log
                 database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-            self._settled_at, self._settle_s = time.monotonic(), _SETTLE_S
+            self._settled_at = time.monotonic()
+            self._settle_s = _SETTLE_S
 
     def _open(self) -> sqlite3.Connection:
         self._path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -240,7 +243,8 @@ class _Writer:
         origin = (self._header.supervisor_pid, self._header.started_unix_ms)
         next_free = "SELECT ifnull(max(id), 0) + 1 FROM runs"
         found = database.execute(ours, origin).fetchall() or database.execute(next_free).fetchall()
-        self._run, self._files = found[0][0], ()
+        self._run = found[0][0]
+        self._files = ()
         return database
 
     def _is_replaced(self) -> bool:
@@ -293,7 +297,8 @@ class _Writer:
         events_to = frame["events"][-1]["sequence"] if frame["events"] else 0
         packed = msgpack.packb(frame | {"events": []})
         if self._chained >= CHAIN_MAX:
-            self._base, self._chained = None, 0
+            self._base = None
+            self._chained = 0
         key, base = self._base or (None, b"")
         added = database.execute(
             "INSERT INTO frames (run, unix_ms, sequence, events_to, base, data)"

@@ -176,7 +176,8 @@ def _candidate(record: MessageRecord) -> str:
 
 
 def _answer_text(record: MessageRecord) -> str:
-    voter, candidate = record.sender, _candidate(record)
+    voter = record.sender
+    candidate = _candidate(record)
     if record.kind == "PreVoteReply":  # a refusal has the voter's term, not that of the campaign
         return f"{voter} refuses {candidate} a pre-vote"
     if _grants(record):

@@ -75,7 +75,8 @@ class BrokerSessions:
         """Return the last replica in sync, if it is fenced. No other can catch up before it returns."""
         away = [x for x in self.absences if x.node in replicas]
         changes = [(at, x.node) for x in away for at in (x.began, x.ended) if at is not None]
-        registered, last = set(replicas), None
+        registered = set(replicas)
+        last = None
         for _, node in sorted(changes):
             registered ^= {node}
             if node == last:
@@ -90,5 +91,6 @@ def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions) -> int
     from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
 
     able = [node for node in able if node not in sessions.relieved] or able
-    key, nodes = name.encode(errors="replace"), sessions.seniors(able)
+    key = name.encode(errors="replace")
+    nodes = sessions.seniors(able)
     return max(nodes or able, key=lambda node: sha256(b"%d/%b" % (node, key)).digest())

@@ -114,7 +114,8 @@ def is_outdated(frame: ClusterFrame, part: NodeFrame, state: GroupSnapshot) -> b
 
     The leader may know of more. And if too few logs have a committed entry, some of the others have got it since.
     """
-    own, group = frame.around(part.node), state.group
+    own = frame.around(part.node)
+    group = state.group
     leader = own.leader(group)
     if leader is not None and (leading := own.node(leader).group(group)) is not None:
         match = next((peer.match for peer in leading.peers if peer.node == part.node), 0)
@@ -136,7 +137,8 @@ def _led_index(name: str) -> Callable[[Reading], int | None]:
 
     def of(reading: Reading) -> int | None:
         frame, part, group = reading
-        own, state = part.figure(name, group), part.group(group)
+        own = part.figure(name, group)
+        state = part.group(group)
         if (
             own is None
             or state is None

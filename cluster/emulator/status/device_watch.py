@@ -99,7 +99,8 @@ class DeviceWatch:
                 allowed_bytes_per_s=None if rate == inf else round(rate),
                 least_write_ms=allowed.commit_ms + min(allowed.client_ms),
             )
-        machine, time = frame.machine, frame.write_time
+        machine = frame.machine
+        time = frame.write_time
         if machine is not None:
             machine = replace(
                 machine, behind=float(bool(found.host_problem)), is_judged=problem is not None
@@ -117,13 +118,16 @@ class DeviceWatch:
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
         """Return the emulated devices, and the mean lateness of a sync and a round trip together."""
         self._remember(frame)
-        hardware, devices, late_ns = frame.hardware, [], 0.0
+        hardware = frame.hardware
+        devices = []
+        late_ns = 0.0
         for device in get_args(DeviceName):
             waits = overrun_ns = 0
             for node, (old, *_, new) in ((n, x) for n, x in self._readings.items() if len(x) > 1):
                 if (grown := _growth(old.use, new.use, device)) is None:
                     continue
-                waits, overrun_ns = waits + grown.waits, overrun_ns + grown.late_ns
+                waits = waits + grown.waits
+                overrun_ns = overrun_ns + grown.late_ns
                 has_sync_time = device == "disk" and hardware.disk(node).sync_ns > 0
                 if has_sync_time or capacity(hardware, node, device) < inf:
                     devices.append(_load(node, device, grown, new.uptime_ns - old.uptime_ns))
@@ -131,7 +135,8 @@ class DeviceWatch:
         return devices, late_ns / MS
 
     def _remember(self, frame: ClusterFrame) -> None:
-        earlier, self._readings = self._readings, {}
+        earlier = self._readings
+        self._readings = {}
         for part in frame.nodes:
             if not (part.fresh and part.snapshot and part.snapshot.hardware):
                 continue
@@ -147,7 +152,8 @@ class DeviceWatch:
 
     def _full(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
         """Of equally full devices, keep naming the same one."""
-        last, busiest = self._last.full, max(devices, key=attrgetter("moving"), default=None)
+        last = self._last.full
+        busiest = max(devices, key=attrgetter("moving"), default=None)
         if busiest is None or busiest.moving < (STILL_FULL if last else FULL):
             return None
         same = (x for x in devices if last and (x.node, x.device) == (last.node, last.device))
@@ -176,7 +182,8 @@ def _load(node: int, device: str, grown: DeviceUse, window_ns: int) -> DeviceLoa
 
 
 def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
-    before, after = getattr(old, device), getattr(new, device)
+    before = getattr(old, device)
+    after = getattr(new, device)
     if before is None or after is None or after.bytes < before.bytes:
         return None
     return DeviceUse(*map(sub, _counters(after), _counters(before), strict=False))
@@ -190,7 +197,8 @@ def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:
 
 def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | None) -> NodeFrame:
     """A log counts a batch when its sync ends. If that takes seconds, show the disk's rate, and not 0 and then a spike."""
-    rates, snapshot = part.rates, part.snapshot
+    rates = part.rates
+    snapshot = part.snapshot
     if saturated is None or rates is None or snapshot is None:
         return part
     rate = disk_rate(frame, saturated)
@@ -207,7 +215,9 @@ def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | 
 
 def _allowed(frame: ClusterFrame) -> _Allowed | None:
     """Apply the formulas. None without a quorum, and for a system whose replication is not known."""
-    hardware, nodes, leader = frame.hardware, frame.present(), frame.leader()
+    hardware = frame.hardware
+    nodes = frame.present()
+    leader = frame.leader()
     if not (frame.kind.runs_raft or frame.server == "etcd"):
         return None
     if leader is None or len(nodes) < frame.quorum():
@@ -291,7 +301,8 @@ def _host_problem(
     late_ms: float,
 ) -> str | None:
     """Say why the figures are the host's; "" if they are not, and None if its CPU cannot be judged."""
-    knobs, latency_ms = frame.knobs or Knobs(), figures.p50_ms or figures.read_p50_ms
+    knobs = frame.knobs or Knobs()
+    latency_ms = figures.p50_ms or figures.read_p50_ms
     if frame.kind.runs_raft and not (figures.writes_per_s or figures.reads_per_s):
         return None
     is_judged = reaches_rate(frame)
@@ -323,10 +334,12 @@ def _host_problem(
 
 def reaches_rate(frame: ClusterFrame) -> bool:
     """Tell whether the cluster's own load runs at the rate that was set."""
-    knobs, load = frame.knobs, frame.load
+    knobs = frame.knobs
+    load = frame.load
     if not (knobs and knobs.load and load and knobs.rate) or load.is_overloaded:
         return False
-    least, done = FULL * knobs.rate, load.writes_per_s + load.reads_per_s
+    least = FULL * knobs.rate
+    done = load.writes_per_s + load.reads_per_s
     if knobs.is_poisson:  # three standard deviations of the arrivals in the window
         least = min(least, knobs.rate - 3 * sqrt(knobs.rate / LOAD_WINDOW_S))
     return done > 0 and done >= least

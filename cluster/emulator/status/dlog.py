@@ -62,7 +62,8 @@ class Lag(NamedTuple):
 
 def lags(frame: ClusterFrame) -> list[Lag]:
     """Return the consumer groups, the largest lag first."""
-    found, rows = reports(frame), {row.id: row for row in partitions(frame)}
+    found = reports(frame)
+    rows = {row.id: row for row in partitions(frame)}
     fullest = max(found.values(), key=lambda x: len(x.groups), default=DlogSnapshot())
     report = found.get(frame.leader() or 0, fullest)
     is_complete = len(rows) >= report.total  # then a partition without a row was removed

@@ -194,7 +194,9 @@ def new_values(change: str) -> str:
 
 def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status` about current writes, and about the disks of dead nodes."""
-    lines, now = [], figures_of(replace(frame, load=None))  # the load has a line of its own
+    # the load has a line of its own
+    lines = []
+    now = figures_of(replace(frame, load=None))
     if now.writes_per_s:
         lines.append(
             f"all clients: {now.writes_per_s:,.0f} writes/s; at the leader,"
@@ -234,7 +236,8 @@ def with_awaited(frame: ClusterFrame, way: CatchUp) -> CatchUp:
         return way
     phase = "waiting for a commit"
     for group in range(frame.groups):
-        leader, state = frame.leader(group), frame.node(way.node).group(group)
+        leader = frame.leader(group)
+        state = frame.node(way.node).group(group)
         if leader is None or state is None:
             return way
         if state.leader != leader:
@@ -254,7 +257,8 @@ def return_lines(frame: ClusterFrame) -> list[str]:
 
 def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
     """Say what a watched node does with its disk, and what a power cut would lose now."""
-    disk, rates = part.disk, part.rates.disk if part.rates else None
+    disk = part.disk
+    rates = part.rates.disk if part.rates else None
     assert disk is not None
     work = "no fsync now"
     if rates is not None and rates.bytes_per_fsync is not None:

@@ -201,7 +201,8 @@ class ClusterFrame:
             return ()
         states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
         askers = [node for node, state in states if state and state.role != "follower"]
-        nodes, cut = tuple(part.node for part in self.nodes), self.cut_links()
+        nodes = tuple(part.node for part in self.nodes)
+        cut = self.cut_links()
         asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
         limit_ms = self._late_ms_max()
         return tuple(
@@ -280,7 +281,8 @@ class ClusterFrame:
         running = tuple(part.node for part in last.nodes if part.fresh)
         if (leader := last.leader()) is None:
             return last._connected(0, running, running)
-        lead, struck = last.node(leader), {node for fault in self.faults for node in fault.nodes}
+        lead = last.node(leader)
+        struck = {node for fault in self.faults for node in fault.nodes}
         unheard = {
             node
             for node in running
@@ -330,7 +332,8 @@ class ClusterFrame:
 
     def is_leader_cut_off(self, group: int = 0) -> bool:
         """Tell whether cut links keep the leader from a quorum. It commits nothing, and will step down."""
-        leader, cut = self.leader(group), self.cut_links()
+        leader = self.leader(group)
+        cut = self.cut_links()
         if leader is None or not any(leader in link for link in cut):
             return False
         return self._margin(group, _linked(leader, self.reachable(group), cut)) < 0
@@ -422,7 +425,8 @@ class ClusterFrame:
         leader = self.leader(group)
         leading = None if leader is None else self.node(leader).group(group)
         lags = leading.lags if leading else None
-        seen, part = next((lag for lag in lags or () if lag.node == node), None), self.node(node)
+        seen = next((lag for lag in lags or () if lag.node == node), None)
+        part = self.node(node)
         own = part.snapshot.lag if part.fresh and part.snapshot else None
         # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
         if own is None or (seen and not seen.can_vote and own.cause in ("apply", seen.cause)):
@@ -568,7 +572,8 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return Obstacle.DISK_FULL
     if part.snapshot.wal.stalled_ns > STALLED_NS:
         return Obstacle.DISK_STALLED
-    state, lag = part.group(group), frame.lag(node, group)
+    state = part.group(group)
+    lag = frame.lag(node, group)
     if state is not None and state.applied < state.start:
         return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
     late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it

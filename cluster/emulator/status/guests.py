@@ -75,7 +75,8 @@ def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
     Between nodes, a request and its reply are one family. So are all messages of clients, and those of each
     service. A status has none, so nothing is folded across a change of role.
     """
-    family, body = kind.removesuffix("_ok") or kind, _shortened(kind, fields["json"])
+    family = kind.removesuffix("_ok") or kind
+    body = _shortened(kind, fields["json"])
     other = fields.get("from", fields.get("to"))
     if other is None:
         return family, body

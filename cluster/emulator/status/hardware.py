@@ -55,7 +55,8 @@ def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[
     """
     if (found := frame.emulation) is None:
         return []
-    phrases, now = [_cause(frame, found)], measured or figures_of(frame)
+    phrases = [_cause(frame, found)]
+    now = measured or figures_of(frame)
     least_ms = found.least_write_ms if frame.knobs and frame.knobs.is_durable else None
     client_ms = now.p50_ms if now.at_client else None
     if least_ms and not _is_busy(found) and not exceeds(least_ms, client_ms or least_ms):
@@ -113,7 +114,8 @@ def _work(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
 
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status`."""
-    hardware, lines = frame.hardware, [f"emulated hardware: {described(frame.knobs, frame.names)}"]
+    hardware = frame.hardware
+    lines = [f"emulated hardware: {described(frame.knobs, frame.names)}"]
     if hardware.placed:  # the counts of the setting no longer tell
         places = hardware.by_region(x.node for x in frame.nodes).items()
         lines.append(f"nodes now: {', '.join(f'{len(own)} in {x}' for x, own in places)}")
@@ -130,7 +132,9 @@ def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
 
 def hardware_document(frame: ClusterFrame, group: int) -> dict[str, Any]:
     """Return the same for `status --json`."""
-    hardware, found, nodes = frame.hardware, dangers(frame, group), [x.node for x in frame.nodes]
+    hardware = frame.hardware
+    found = dangers(frame, group)
+    nodes = [x.node for x in frame.nodes]
     return {
         "nodes": [
             {

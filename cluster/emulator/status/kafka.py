@@ -71,7 +71,8 @@ def cells(frame: ClusterFrame, row: KafkaPartition) -> tuple[str, ...]:
 
 def summary(frame: ClusterFrame) -> str:
     """Name the controller and the brokers, and count the partitions that are in sync."""
-    found, leader = metadata(frame), _of_kafka(frame).leader()
+    found = metadata(frame)
+    leader = _of_kafka(frame).leader()
     text = f"controller {frame.names(leader) if leader else UNKNOWN}"
     if found is None:
         return f"{text}, no broker answers"
@@ -94,7 +95,8 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
     """Return the leader of a partition. Raises LookupError."""
     if (found := metadata(frame)) is None:
         raise LookupError("no Kafka broker answers")
-    rows, name = {f"{x.topic}/{x.number}": x for x in found.partitions}, f"{topic}/{number}"
+    rows = {f"{x.topic}/{x.number}": x for x in found.partitions}
+    name = f"{topic}/{number}"
     if name not in rows and found.total > len(rows):
         raise LookupError(f"{name} is not among the {len(rows)} partitions that raftdeck reads")
     if name not in rows:
@@ -106,7 +108,8 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
 
 def coordinator_of(frame: ClusterFrame, name: str) -> int:
     """Return the coordinator of a transactional id that is in use, or else of a group. Raises LookupError."""
-    reports, counts = _reports(frame), Counter(row.topic for row in partitions(frame))
+    reports = _reports(frame)
+    counts = Counter(row.topic for row in partitions(frame))
 
     def leader_in(topic: str) -> int:
         return leader_of(frame, topic, _java_hash(name) % max(1, counts[topic]))

@@ -22,7 +22,8 @@ def log_text(frame: ClusterFrame, node: int) -> str:
     state = next((part.group() for part in frame.nodes if part.node == node and part.fresh), None)
     if state is None:
         return "no status"
-    firsts, terms = state.log[::2], state.log[1::2]
+    firsts = state.log[::2]
+    terms = state.log[1::2]
     if state.last > ENTRIES_MAX or (state.last and firsts[:1] != (1,)):
         return f"{state.last:,} entries, too many to compare"
     ends = (*firsts[1:], state.last + 1)

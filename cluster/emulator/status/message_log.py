@@ -160,7 +160,8 @@ class MessageLog:
 
     def _move(self, message: _Open, at_us: int, note: Note) -> None:
         """Apply the state that a sender reports."""
-        record, state = message.record, note.state
+        record = message.record
+        state = note.state
         if record.fate == "held" and state != "held":
             record = replace(record, fate="under way", held_until_us=at_us)
         if state == "held":
@@ -183,7 +184,8 @@ class MessageLog:
 
     def match(self, now_us: int) -> None:
         """Join arrivals with their messages, as far as the senders have reported."""
-        arrivals, self._arrivals = self._arrivals, []
+        arrivals = self._arrivals
+        self._arrivals = []
         for node, at_us, note in arrivals:
             is_known = (
                 self.reported_us.get(note.peer, 0) >= at_us or now_us > at_us + REPORT_TIMEOUT_US
@@ -255,7 +257,8 @@ class MessageLog:
             left[message.content].remove(message)
             if not left[message.content]:
                 del left[message.content]
-        record, at_us = message.record, max(at_us, message.record.at_us)
+        record = message.record
+        at_us = max(at_us, message.record.at_us)
         if record.fate == "held":
             record = replace(record, held_until_us=at_us)
         message.record = replace(record, fate=fate, ended_us=at_us, fault=why or record.fault)
@@ -268,7 +271,8 @@ class MessageLog:
 
     def _store(self, record: MessageRecord) -> None:
         self.version += 1
-        which, counts = int(bool(record.family) and record.fate != "held"), self._counts
+        which = int(bool(record.family) and record.fate != "held")
+        counts = self._counts
         for place, senders in enumerate(self._kept):
             if senders[record.sender].pop(record.sequence, None):
                 counts[place] -= 1

@@ -65,7 +65,9 @@ def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[in
     An event comes with the first frame that shows it. Events long before the first frame have no marks,
     because no frame shows the nodes of that time.
     """
-    begin_ms, told, before = -1, 0, ""
+    begin_ms = -1
+    told = 0
+    before = ""
     waiting: list[Event] = []
     frame: ClusterFrame | None = None
     for frame in frames:

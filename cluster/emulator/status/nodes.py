@@ -221,7 +221,8 @@ class NodeFrame:
 
     def timer_share(self, group: int = 0) -> float | None:
         """Return what is left of the longest election timeout, from 0 to 1; None if no such timer runs."""
-        state, snapshot = self.group(group), self.snapshot
+        state = self.group(group)
+        snapshot = self.snapshot
         if state is None or snapshot is None or not self.fresh or state.role == "leader":
             return None
         if state.quiescent or state.timer_ns < 0 or snapshot.election_timeout_ns <= 0:

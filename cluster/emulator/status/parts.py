@@ -29,7 +29,8 @@ def missing_leaders(own: ClusterFrame) -> int:
 
 def rivals(own: ClusterFrame) -> tuple[int, ...]:
     """Return the nodes of one part that claim to lead, if they are too many."""
-    most, claimants = own.parts[0].leaders if own.parts else 1, own.claimants()
+    most = own.parts[0].leaders if own.parts else 1
+    claimants = own.claimants()
     return claimants if most is not None and len(claimants) > most else ()
 
 
@@ -41,7 +42,8 @@ def claims(own: ClusterFrame, nodes: tuple[int, ...]) -> str:
 
 def leadership(own: ClusterFrame) -> str:
     """Say who leads one part; empty if its recipe cannot tell."""
-    (part,), leaders = own.parts, own.leaders()
+    (part,) = own.parts
+    leaders = own.leaders()
     if not part.has_roles:
         return ""
     if not leaders:
@@ -61,7 +63,8 @@ def summary(frame: ClusterFrame) -> str:
     """Return the health and the leaders of each part, in one line."""
     texts = []
     for own in frame.by_part():
-        (part,), total = own.parts, len(own.nodes)
+        (part,) = own.parts
+        total = len(own.nodes)
         if part.has_roles and not own.leaders():
             words = [f"{len(own.reachable())} of {counted(total, 'node')} up"]
         else:

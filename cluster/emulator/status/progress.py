@@ -83,7 +83,8 @@ class ProgressWatch:
                     waits[group, member.part.node] = wait
                     if wait.is_stuck and claims:
                         stuck[member.part.node].append(group)
-        self._waits, self._marked_ms = waits, now_ms
+        self._waits = waits
+        self._marked_ms = now_ms
         if not stuck:
             return frame
         nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
@@ -116,7 +117,8 @@ class _Look(NamedTuple):
 
     def wait_of(self, member: _Member, leader: _Member) -> _Wait | None:
         """Return the wait for a node; None if there is none. In an election, `leader` has the newest log."""
-        (part, state), (lead, leading) = member, leader
+        (part, state) = member
+        (lead, leading) = leader
         is_cut = any(x.cuts_appends(lead.node, part.node) for x in self.frame.faults)
         match = _awaited_match(part, lead, leading, is_cut=is_cut)
         if match is None or not self.held.isdisjoint((part.node, lead.node)):
@@ -148,7 +150,8 @@ class _Look(NamedTuple):
 
     def _continued(self, member: _Member, leader: _Member, match: int) -> _Wait | None:
         """Return the earlier wait, or after progress a new one."""
-        (part, state), since_ms = member, self.now_ms - min(member.age_ms, leader.age_ms)
+        (part, state) = member
+        since_ms = self.now_ms - min(member.age_ms, leader.age_ms)
         now = _Wait(since_ms, part.process.starts, state.term, match, state.last)
         wait = self.before.get((state.group, part.node))
         if wait is None or _has_moved(wait, now, state.commit):
@@ -162,7 +165,8 @@ class _Look(NamedTuple):
 
 def answer_ms(frame: ClusterFrame, leader: int, node: int) -> int:
     """Return how long a healthy follower may need to confirm an entry, for its distance, delays and its sync."""
-    hardware, ways = frame.hardware, ((leader, node), (node, leader))
+    hardware = frame.hardware
+    ways = ((leader, node), (node, leader))
     delays_ms = sum(x.delay_ms for x in frame.faults for way in ways if way in x.links)
     return (
         delays_ms

@@ -132,7 +132,8 @@ class ReadRounds:
             self._reads[record.sender, record.group] = own
             return record
         link = record.sender, record.receiver, record.group
-        is_first, self._seen[link] = self._seen.get(link) != own, own
+        is_first = self._seen.get(link) != own
+        self._seen[link] = own
         leader = record.sender if record.kind == "Heartbeat" else record.receiver
         if not is_first or self._reads.get((leader, record.group)) != own:
             return record

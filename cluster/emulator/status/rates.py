@@ -78,7 +78,8 @@ def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
     if now_s not in counts or not older:
         return None
     start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
-    old, new = counts[start_s], counts[now_s]
+    old = counts[start_s]
+    new = counts[now_s]
     grown = new.sent - old.sent, new.received - old.received, new.dropped - old.dropped
     return PacketRates(*(_eighths(one / (now_s - start_s)) for one in grown))
 
@@ -91,7 +92,8 @@ def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:
 
 
 def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates | None:
-    first, new = history[0], history[-1].snapshot
+    first = history[0]
+    new = history[-1].snapshot
     now_s = history[-1].at_s if end_s is None else end_s
     start_s = now_s - RATE_WINDOW_S
     if first.at_s > start_s:
@@ -118,8 +120,11 @@ def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
     if now_s not in counted or not older:
         return None
     start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
-    old, new, elapsed = counted[start_s], counted[now_s], now_s - start_s
-    fsyncs, entries = new.fsyncs - old.fsyncs, new.entries - old.entries
+    old = counted[start_s]
+    new = counted[now_s]
+    elapsed = now_s - start_s
+    fsyncs = new.fsyncs - old.fsyncs
+    entries = new.entries - old.entries
     return NodeRates(
         fsyncs_per_s=_eighths(fsyncs / elapsed),
         entries_per_fsync=_eighths(entries / fsyncs) if fsyncs else None,
@@ -149,9 +154,11 @@ def _rates(
             file_bytes = rate(lambda x: _writes(x).file_bytes)
     disk = None
     if new.disk is not None:
-        syncs, file_bytes = rate(lambda x: _disk(x).fsyncs), rate(lambda x: _disk(x).bytes_written)
+        syncs = rate(lambda x: _disk(x).fsyncs)
+        file_bytes = rate(lambda x: _disk(x).bytes_written)
         disk = DiskRates(syncs, file_bytes, round(file_bytes / syncs) if syncs else None)
-    fsyncs, entries = growth(lambda x: x.wal.fsyncs), growth(lambda x: x.wal.entries)
+    fsyncs = growth(lambda x: x.wal.fsyncs)
+    entries = growth(lambda x: x.wal.entries)
     fsyncs_per_s = _eighths(fsyncs / elapsed)
     return NodeRates(
         fsyncs_per_s=fsyncs_per_s,

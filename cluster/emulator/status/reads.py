@@ -25,7 +25,8 @@ def reads_of(frame: ClusterFrame) -> Reads:
 
     The sum is unknown if a late node may contribute to it.
     """
-    reads, late = _reported_reads(frame), [frame.node(node).rates for node in frame.late()]
+    reads = _reported_reads(frame)
+    late = [frame.node(node).rates for node in frame.late()]
     if late and (not reads.reads_per_s or any(x and x.reads_per_s for x in late)):
         return reads._replace(reads_per_s=None) if reading_load(frame) else Reads()
     return reads
@@ -54,7 +55,8 @@ def _ms(value: float) -> str:
 
 def read_lines(frame: ClusterFrame) -> list[str]:
     """Return the line of `status` about reads, if there are any."""
-    now, load = reads_of(frame), reading_load(frame)
+    now = reads_of(frame)
+    load = reading_load(frame)
     if not now.reads_per_s:
         return []
     line = f"reads: {now.reads_per_s:,.0f}/s"

@@ -18,7 +18,8 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
     """Say for each region who needs it, as in "the quorum needs"; "" if it may fail. Empty for an unknown system."""
     if not (has_roles(frame) and is_plain(frame)) or not all(x.needs_majority for x in frame.parts):
         return {}
-    connected, found = set(frame.connected(group)), {}
+    connected = set(frame.connected(group))
+    found = {}
     healthy = {x for x in connected if frame.obstacle(x, group) is None}
     for name, nodes in frame.hardware.by_region(x.node for x in frame.nodes).items():
         rest = tuple(sorted(connected.difference(nodes)))

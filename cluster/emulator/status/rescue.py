@@ -32,7 +32,8 @@ def advice(frame: ClusterFrame, away: Sequence[NodeFrame], count: int) -> str:
     }
 
     def rank(part: NodeFrame) -> tuple[bool, bool, bool, int]:
-        verb, has_crashed = remedy(frame, part), part.process.state is ProcessState.CRASHED
+        verb = remedy(frame, part)
+        has_crashed = part.process.state is ProcessState.CRASHED
         return verb is None, part.node in hindered, has_crashed, _PREFERRED.index(verb)
 
     chosen: dict[str | None, list[str]] = {}

@@ -277,7 +277,8 @@ def _leader(frame: status.frames.ClusterFrame, group: int) -> int:
 
     if has_roles(frame) and (why := why_leader_unknown(frame, group)):
         raise CommandError(Exit.FAILED, why)
-    leader, parts = frame.leader(group), frame.serving().parts
+    leader = frame.leader(group)
+    parts = frame.serving().parts
     if leader is None and parts and (name := parts[0].name):
         if not parts[0].has_roles:
             raise CommandError(Exit.FAILED, f"the part {name} has no [role], so no leader is known")
@@ -307,7 +308,8 @@ def _partition_leader(frame: status.frames.ClusterFrame, log: str, number: str |
     rows = {row.number: row for row in everything if row.log == log}
     if number is None and any(rows):
         raise _several(log)
-    row, name = rows.get(int(number or 0)), f"{log}/{number or 0}"
+    row = rows.get(int(number or 0))
+    name = f"{log}/{number or 0}"
     if row is not None:
         sessions = frame.brokers
         leader = sessions.roles(row.id, row.replicas).leader if sessions else row.sequencer

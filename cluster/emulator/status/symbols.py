@@ -33,7 +33,8 @@ def _slope(bits: int) -> str:
     """Return the ASCII character that is most like a piece of a line in Braille dots."""
     if bits.bit_count() == 1:
         return " "
-    is_high, is_low = bits & 0b00011011, bits & 0b11100100
+    is_high = bits & 0b00011011
+    is_low = bits & 0b11100100
     return ":" if bits.bit_count() > 2 else "-" if is_high and is_low else "'" if is_high else "."
 
 
@@ -326,7 +327,8 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     """Return the state of every node in a group: first by its process, then by its own status."""
     if frame.parts[1:]:
         return {node: x for own in frame.by_part() for node, x in standings(own, group).items()}
-    leader, leaders = frame.leader(group), frame.leaders(group)
+    leader = frame.leader(group)
+    leaders = frame.leaders(group)
     found = {
         part.node: _without_role(part)
         if not frame.kind.runs_raft and part.fresh and part.group(group) is None

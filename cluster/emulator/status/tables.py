@@ -76,7 +76,8 @@ def missing_brokers(frame: ClusterFrame) -> list[str]:
 
 def headline(frame: ClusterFrame, group: int = 0) -> str:
     """Return one line about the whole cluster."""
-    leader, nodes = frame.leader(group), len(frame.nodes)
+    leader = frame.leader(group)
+    nodes = len(frame.nodes)
     state = None if leader is None else frame.node(leader).group(group)
     total = counted(nodes, "node")
     if not is_plain(frame):
@@ -99,7 +100,8 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     if are_roles_inferred(frame):
         words += f" ({INFERRED} from messages)"
     if is_plain(frame) and has_roles(frame) and frame.lacks_quorum(group):
-        deciding, needed = frame.deciding(group), frame.quorum(group)
+        deciding = frame.deciding(group)
+        needed = frame.quorum(group)
         among = f"{needed} of {frame.names.join(deciding, ' ')}"
         which = counted(needed, "node") if len(deciding) == nodes else among
         words += f"; NO QUORUM: {which} {'is' if needed == 1 else 'are'} needed"
@@ -179,7 +181,8 @@ def obstacles(frame: ClusterFrame) -> list[str]:
 
 def lost_quorum(frame: ClusterFrame) -> str | None:
     """Say that too few nodes run, which ones are down, and what to do. None while a quorum runs."""
-    needed, voters = frame.quorum(), frame.deciding()
+    needed = frame.quorum()
+    voters = frame.deciding()
     up = [
         part.node
         for part in frame.nodes
@@ -229,7 +232,8 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
     ]
     absent = _absent(frame)
     shown = [column for column in shown if column not in absent]
-    right, spare = frozenset(x.header for x in _NUMBERS), [x for x in _FIRST_TO_GO if x in shown]
+    right = frozenset(x.header for x in _NUMBERS)
+    spare = [x for x in _FIRST_TO_GO if x in shown]
     while True:
         text = aligned([x.header for x in shown], [[row[x] for x in shown] for row in rows], right)
         if width is None or not spare or max(map(widths.cells, text.splitlines())) <= width:

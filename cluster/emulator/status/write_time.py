@@ -113,7 +113,8 @@ class Path:
 
     def add_follower(self, leader: Trace, node: int, follower: Trace) -> None:
         """Add the time from the leader's `queued` to the follower's answer."""
-        out, back = leader.hops[node], max(follower.hops.values(), key=lambda hop: hop.left)
+        out = leader.hops[node]
+        back = max(follower.hops.values(), key=lambda hop: hop.left)
         if out.has_waited:
             self.queue += out.handed - leader.queued
         else:
