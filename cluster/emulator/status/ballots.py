@@ -42,7 +42,7 @@ class EventFilter:
 
     def __init__(self, groups: int) -> None:
         self._groups = groups
-        self._told: set[tuple[str, str, str]] = set()
+        self._reported: set[tuple[str, str, str]] = set()
         """Voter, candidate and reason (without its numbers) of the refusals since the last election."""
         self._pre_votes = Counter[tuple[str, str, str]]()
         """How often each refusal of a pre-vote came in that time."""
@@ -57,16 +57,22 @@ class EventFilter:
         if record.group or record.duplicate:
             return None
         if record.kind == "elected":
-            self._forget()
+            self._forget_refusals()
         return self._refusal(record) if _is_answer(record) and not _grants(record) else None
 
-    def _forget(self) -> None:
-        self._told.clear()
+    def _forget_refusals(self) -> None:
+        """Start counting refusals again, so that a repeated one makes a new event."""
+        self._reported.clear()
         self._pre_votes.clear()
 
     def _refusal(self, record: MessageRecord) -> Notice | None:
+        """Return the event for a refused vote or pre-vote; None if the event would add nothing.
+
+        A refusal is reported once per election, and a refused pre-vote only after it has repeated.
+        Beyond `REFUSALS_MAX`, one last event says that there are more.
+        """
         if record.at_us - self._refused_us > QUIET_US:
-            self._forget()
+            self._forget_refusals()
         self._refused_us = record.at_us
         key = record.sender, _candidate(record), re.sub(r"\d+", "", record.reason)
         if record.kind == "PreVoteReply":
@@ -75,15 +81,20 @@ class EventFilter:
             if self._pre_votes[key] < PRE_VOTES_MIN and not has_missed_leader:
                 return None
             key = "", *key[1:]  # further voters with the same reason explain nothing more
-        if key in self._told or len(self._told) > REFUSALS_MAX:
+        if key in self._reported or len(self._reported) > REFUSALS_MAX:
             return None
-        self._told.add(key)
-        if len(self._told) > REFUSALS_MAX:
+        self._reported.add(key)
+        if len(self._reported) > REFUSALS_MAX:
             return _notice("refused", record, "more votes are refused", "see raftdeck messages")
         where = " in group 0" if self._groups > 1 else ""
         return _notice("refused", record, _answer_text(record) + where, record.reason)
 
     def _repair(self, record: MessageRecord) -> Notice | None:
+        """Return the event for a follower that discards conflicting entries.
+
+        Groups from `GROUPS_WATCHED` on share one event per node, until its repairs pause for
+        `QUIET_US`.
+        """
         if (record.group or 0) < GROUPS_WATCHED:
             where = f" in group {record.group}" if self._groups > 1 or record.group else ""
             effect = f"its log differs from the leader's at index {record.fields['first']:,}"
@@ -97,13 +108,15 @@ class EventFilter:
 
 
 def _notice(kind: str, record: MessageRecord, text: str, effect: str) -> Notice:
+    """Return a notice about the node and the group that a record comes from."""
     return Notice(kind, int(record.sender.removeprefix("n")), text, effect, record.group)
 
 
 def began_us(records: Iterable[MessageRecord], candidate: str, end_us: int) -> int:
     """Return when the election began in which a candidate campaigned until `end_us`.
 
-    `records` are of one group. On a slow network campaigns take longer, so the prelude grows with them.
+    It includes the rival campaigns shortly before the candidate's last timeout: for `PRELUDE_US`,
+    or on a slow network for as long as that last campaign took. `records` are of one group.
     """
     timeouts = (
         record.at_us
@@ -120,31 +133,52 @@ def ballots(records: Sequence[MessageRecord], group: int, term: int | None) -> l
 
     `records` are in the order of time. A repeated answer is told once, with its number.
     """
-    own = [record for record in records if record.group == group and not record.duplicate]
-    won = [r for r in own if r.kind == "elected" and (term is None or r.fields["term"] <= term)]
-    if term is not None and not (won and won[-1].fields["term"] == term):
-        return []
-    last = None if term is None else won.pop()
-    if won:
-        own = [r for r in own if r.at_us > won[-1].at_us and not _is_late(r, won[-1])]
+    of_group = [record for record in records if record.group == group and not record.duplicate]
+    wins = [record for record in of_group if record.kind == "elected"]
+    win = None
+    if term is not None:
+        wins = [record for record in wins if record.fields["term"] <= term]
+        if not wins or wins[-1].fields["term"] != term:
+            return []
+        win = wins.pop()
+    if wins:
+        previous_win = wins[-1]
+        of_group = [
+            record
+            for record in of_group
+            if record.at_us > previous_win.at_us and not _is_late_answer(record, previous_win)
+        ]
     # Granted pre-votes decide nothing.
-    answers = [r for r in own if _is_answer(r) and (r.kind == "VoteReply" or not _grants(r))]
-    if last is not None:
-        since_us = began_us(own, last.sender, last.at_us)
-    else:
-        since_us = began_us(own, _candidate(answers[-1]), answers[-1].at_us) if answers else 0
-    repairs = [r for r in own if r.kind == "discard" and last and r.at_us >= last.at_us]
-    return [*_answer_lines(r for r in answers if r.at_us >= since_us), *map(_repair_text, repairs)]
+    answers = [
+        record
+        for record in of_group
+        if _is_answer(record) and (record.kind == "VoteReply" or not _grants(record))
+    ]
+    since_us = 0
+    repairs = []
+    if win is not None:
+        since_us = began_us(of_group, win.sender, win.at_us)
+        repairs = [
+            record for record in of_group if record.kind == "discard" and record.at_us >= win.at_us
+        ]
+    elif answers:
+        since_us = began_us(of_group, _candidate(answers[-1]), answers[-1].at_us)
+    lines = _answer_lines(answer for answer in answers if answer.at_us >= since_us)
+    return [*lines, *map(_repair_text, repairs)]
 
 
-def _is_late(record: MessageRecord, elected: MessageRecord) -> bool:
-    """Tell whether a record answers the campaign that ended with `elected`."""
+def _is_late_answer(record: MessageRecord, elected: MessageRecord) -> bool:
+    """Tell whether a record is a late answer to the campaign that was won with the record `elected`."""
     is_answer = _is_answer(record) and _candidate(record) == elected.sender
     is_prompt = record.kind == "VoteReply" or record.at_us < elected.at_us + PRELUDE_US
     return is_answer and is_prompt and record.fields["term"] <= elected.fields["term"]
 
 
 def _answer_lines(answers: Iterable[MessageRecord]) -> Iterator[str]:
+    """Yield one line for each distinct answer of a voter to a candidate, with how often it came.
+
+    A line names the message's fate only if no copy of the answer arrived in that term.
+    """
     newest: dict[tuple[str, str, str, bool], MessageRecord] = {}
     counts = Counter[tuple[str, str, str, bool]]()
     arrived = set()
@@ -172,10 +206,12 @@ def _grants(record: MessageRecord) -> bool:
 
 
 def _candidate(record: MessageRecord) -> str:
+    """Return the candidate that an answer is for. An ignored request has no reply, so a field names it."""
     return record.receiver or f"n{record.fields['candidate']}"
 
 
 def _answer_text(record: MessageRecord) -> str:
+    """Say how a voter has answered a candidate: "n1 votes for n2 in term 3"."""
     voter = record.sender
     candidate = _candidate(record)
     if record.kind == "PreVoteReply":  # a refusal has the voter's term, not that of the campaign

@@ -19,13 +19,19 @@ def batching_of(frame: ClusterFrame, node: int) -> Batching | None:
 
     The leaders count the first two, which hold for all nodes, because every log stores the same batches.
     """
-    rates = {part.node: part.rates for part in frame.nodes if part.fresh and part.rates}
-    own = rates.get(node)
-    writes = sum(x.acks_per_s for x in rates.values())
-    requests = sum(x.requests_per_s for x in rates.values())
-    batches = sum(x.batches_per_s for x in rates.values())
-    if not (own and own.entries_per_fsync and writes and requests and batches):
+    rates = {
+        node_frame.node: node_frame.rates
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.rates
+    }
+    node_rates = rates.get(node)
+    writes = sum(node_rates.acks_per_s for node_rates in rates.values())
+    requests = sum(node_rates.requests_per_s for node_rates in rates.values())
+    batches = sum(node_rates.batches_per_s for node_rates in rates.values())
+    if not (node_rates and node_rates.entries_per_fsync and writes and requests and batches):
         return None
-    if own.dlog_fsyncs_per_s:
+    if node_rates.dlog_fsyncs_per_s:
         return None
-    return Batching(writes / requests, requests / batches, own.entries_per_fsync * batches / writes)
+    return Batching(
+        writes / requests, requests / batches, node_rates.entries_per_fsync * batches / writes
+    )

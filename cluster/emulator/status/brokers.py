@@ -49,45 +49,76 @@ class BrokerSessions:
     """The brokers that a fault keeps from coordinating, as long as another one can."""
 
     def seniors(self, nodes: Iterable[int]) -> list[int]:
-        """Return those with the oldest session. So a broker that returns takes no role back."""
-        returned = {x.node: x.ended or 0 for x in self.absences}
-        since = {node: returned.get(node, 0) for node in nodes if node in self.registered}
-        return [node for node in since if since[node] == min(since.values())]
+        """Return the brokers among `nodes` that have the oldest session.
+
+        Roles go to these, so a broker that returns takes no role back.
+        """
+        returned_at = {absence.node: absence.ended or 0 for absence in self.absences}
+        session_start = {
+            node: returned_at.get(node, 0) for node in nodes if node in self.registered
+        }
+        oldest = min(session_start.values(), default=0)
+        return [node for node, start in session_start.items() if start == oldest]
 
     def roles(self, partition: int, replicas: Sequence[int]) -> Roles:
-        """Elect the first replica that is in sync. The last one stays in sync when it is fenced."""
-        since = self._since_creation(partition)
-        if (last := since._awaited(replicas)) is not None:  # there is no unclean election
-            return Roles(NO_LEADER, tuple(replicas), (last,))
+        """Return the leader and the in-sync replicas of a partition, as Kafka's controller would choose them.
+
+        The leader is the broker that a fault has chosen, or else the first replica with the oldest
+        session.
+        """
+        sessions = self._since_creation(partition)
+        last_in_sync = sessions._awaited(replicas)
+        if last_in_sync is not None:  # there is no unclean election
+            return Roles(NO_LEADER, tuple(replicas), (last_in_sync,))
         in_sync = tuple(node for node in replicas if node in self.registered)
-        chosen = [node for its, node in self.moved if its == partition and node in in_sync]
-        return Roles([*chosen, *since.seniors(in_sync), NO_LEADER][0], tuple(replicas), in_sync)
+        moved_to = [node for moved, node in self.moved if moved == partition and node in in_sync]
+        candidates = moved_to or sessions.seniors(in_sync)
+        leader = candidates[0] if candidates else NO_LEADER
+        return Roles(leader, tuple(replicas), in_sync)
 
     def _since_creation(self, partition: int) -> BrokerSessions:
-        """Leave out the absences that had ended before a partition existed."""
+        """Return the sessions without the absences that had ended before a partition existed."""
         if not self.absences or self.created is None:
             return self
-        place = bisect_left(self.created, (partition, 0))
-        at = dict(self.created[place : place + 1]).get(partition, inf)
-        return replace(self, absences=tuple(x for x in self.absences if (x.ended or inf) >= at))
+        index = bisect_left(self.created, (partition, 0))
+        created_at = inf  # an unknown partition is newer than all absences
+        if index < len(self.created):
+            known_partition, known_at = self.created[index]
+            if known_partition == partition:
+                created_at = known_at
+        later = (absence for absence in self.absences if (absence.ended or inf) >= created_at)
+        return replace(self, absences=tuple(later))
 
     def _awaited(self, replicas: Sequence[int]) -> int | None:
-        """Return the last replica in sync, if it is fenced. No other can catch up before it returns."""
-        away = [x for x in self.absences if x.node in replicas]
-        changes = [(at, x.node) for x in away for at in (x.began, x.ended) if at is not None]
+        """Return the replica that was in sync last, if it is fenced; else None.
+
+        No other replica can catch up before that one returns. To find it, replay the ends and
+        starts of the replicas' sessions in their order.
+        """
+        changes = [
+            (order, absence.node)
+            for absence in self.absences
+            if absence.node in replicas
+            for order in (absence.began, absence.ended)
+            if order is not None
+        ]
         registered = set(replicas)
-        last = None
+        last_in_sync = None
         for _, node in sorted(changes):
-            registered ^= {node}
-            if node == last:
-                last = None
-            elif last is None and not registered:
-                last = node
-        return last
+            registered ^= {node}  # each change ends or begins the broker's session
+            if node == last_in_sync:
+                last_in_sync = None
+            elif last_in_sync is None and not registered:
+                last_in_sync = node
+        return last_in_sync
 
 
 def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions) -> int:
-    """Return the broker for a group or a transactional id. The loss of one moves only its own names."""
+    """Return the broker that coordinates a consumer group or a transactional id.
+
+    The choice among the `able` brokers uses rendezvous hashing, so the loss of a broker moves only
+    that broker's names.
+    """
     from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
 
     able = [node for node in able if node not in sessions.relieved] or able

@@ -7,12 +7,12 @@ from cluster.common.text.plurals import counted
 from node.status.catch_up import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
 
 CAUGHT_UP: Final = "caught up"
-"""The kind of the event that ends a return."""
+"""The kind of the event that ends a catch-up."""
 
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """A node's return after a start, a freeze or a cut link, until it has applied what its leaders have committed."""
+    """A node's catch-up after a start, a freeze or a cut link, until it has applied what its leaders have committed."""
 
     node: int
     began_unix_ms: int
@@ -31,7 +31,7 @@ class CatchUp:
 
     @property
     def seconds(self) -> float:
-        """The time of all phases."""
+        """The duration of the catch-up so far: the sum of its phases."""
         return sum(phase.ns for phase in self.phases) / 1e9
 
     @property
@@ -54,38 +54,47 @@ class CatchUp:
         return next((phase for phase in self.phases if phase.name == name), ReturnPhase(name))
 
 
-def progress_text(way: CatchUp, room: int = 80) -> str:
-    """Say "fetching snapshot 45% 12 MB/s", or less of that in a narrow `room`."""
-    share = "" if way.share is None else f" {int(way.share * 100)}%"
-    rate = _rate(way.spent(way.phase))
-    verb, _, what = way.phase.partition(" ")
-    short = what if share and way.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES) else verb
-    short = short if way.phase in PHASES else way.phase
-    texts = (f"{way.phase}{share} {rate}", f"{way.phase}{share}", f"{short}{share}")
-    return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
+def progress_text(catch_up: CatchUp, room: int = 80) -> str:
+    """Say "fetching snapshot 45% 12 MB/s", or a shorter form that fits into `room` characters."""
+    percent = "" if catch_up.share is None else f" {int(catch_up.share * 100)}%"
+    rate = _rate(catch_up.spent(catch_up.phase))
+    for text in (
+        f"{catch_up.phase}{percent} {rate}".rstrip(),
+        f"{catch_up.phase}{percent}".rstrip(),
+    ):
+        if len(text) <= room:
+            return text
+    verb, _, noun = catch_up.phase.partition(" ")
+    if catch_up.phase not in PHASES:
+        short_name = catch_up.phase
+    elif percent and catch_up.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES):
+        short_name = noun
+    else:
+        short_name = verb
+    return f"{short_name}{percent}"
 
 
-def time_text(way: CatchUp) -> str:
+def time_text(catch_up: CatchUp) -> str:
     """Say "caught up in 1.4 s"."""
-    return f"{CAUGHT_UP} in {_time(way.seconds)}"
+    return f"{CAUGHT_UP} in {_time(catch_up.seconds)}"
 
 
-def fetched_text(way: CatchUp) -> str:
+def fetched_text(catch_up: CatchUp) -> str:
     """Say "a snapshot of 12 MB and 3,100 entries"."""
     parts = []
-    if way.snapshots:
-        which = "a snapshot" if way.snapshots == 1 else f"{way.snapshots:,} snapshots"
-        parts.append(f"{which} of {size_text(way.snapshot_bytes)}")
-    if way.entries:
-        parts.append(counted(way.entries, "entry", "entries"))
+    if catch_up.snapshots:
+        which = "a snapshot" if catch_up.snapshots == 1 else f"{catch_up.snapshots:,} snapshots"
+        parts.append(f"{which} of {size_text(catch_up.snapshot_bytes)}")
+    if catch_up.entries:
+        parts.append(counted(catch_up.entries, "entry", "entries"))
     return " and ".join(parts) or "it had missed nothing"
 
 
-def outcome_text(way: CatchUp) -> str:
-    """Say how a return has ended, as its event does, or how far it is."""
-    if way.is_over:
-        return f"{time_text(way)}: {fetched_text(way)}"
-    return f"has been catching up for {_time(way.seconds)}: {progress_text(way)}"
+def outcome_text(catch_up: CatchUp) -> str:
+    """Say how a catch-up has ended, as its event does, or how far it has come."""
+    if catch_up.is_over:
+        return f"{time_text(catch_up)}: {fetched_text(catch_up)}"
+    return f"has been catching up for {_time(catch_up.seconds)}: {progress_text(catch_up)}"
 
 
 def phase_text(phase: ReturnPhase) -> str:
@@ -93,13 +102,19 @@ def phase_text(phase: ReturnPhase) -> str:
     return " at ".join(filter(None, (_time(phase.ns / 1e9), _rate(phase))))
 
 
-def phases_text(way: CatchUp) -> str:
-    """List all phases, each with its time and rate. The past tense matters, because the list stays after the return."""
-    parts = ((f"{_time(x.ns / 1e9)} {x.name}", _rate(x)) for x in way.phases)
-    return "it spent " + ", ".join(" at ".join(filter(None, part)) for part in parts)
+def phases_text(catch_up: CatchUp) -> str:
+    """List all phases, each with its time and rate. The past tense matters, because the list stays after the catch-up."""
+    texts = []
+    for phase in catch_up.phases:
+        text = f"{_time(phase.ns / 1e9)} {phase.name}"
+        if rate := _rate(phase):
+            text += f" at {rate}"
+        texts.append(text)
+    return "it spent " + ", ".join(texts)
 
 
 def _time(seconds: float) -> str:
+    """Format a duration: "<1 ms", "250 ms" or "1.4 s"."""
     if seconds < 0.001:
         return "<1 ms"
     return f"{seconds * 1000:.0f} ms" if seconds < 0.9995 else f"{seconds:.1f} s"
@@ -113,6 +128,7 @@ def size_text(size: float) -> str:
 
 
 def _rate(phase: ReturnPhase) -> str:
+    """Format the bytes per second of a phase; empty if it has no rate."""
     if (rate := phase.bytes_per_s) is None:
         return ""
     if rate < 100_000:

@@ -21,16 +21,19 @@ _OF_HEALTH: Final = ("healthy", "caughtup")
 
 
 def _in_state(*states: ProcessState) -> Callable[[ClusterFrame], int]:
-    return lambda frame: sum(part.process.state in states for part in frame.nodes)
+    """Return a function that counts the nodes whose process is in one of these states."""
+    return lambda frame: sum(node_frame.process.state in states for node_frame in frame.nodes)
 
 
 def _leaders(frame: ClusterFrame) -> int:
+    """Count the groups that have a leader. A system of parts counts 1 if its serving part has all its leaders."""
     if frame.parts:
         return int(not missing_leaders(frame.serving()))
     return sum(frame.leader(group) is not None for group in range(frame.groups))
 
 
 def _caught_up(frame: ClusterFrame) -> int:
+    """Count the healthy nodes that have all committed data: for a real Kafka, in every replica."""
     if kafka.is_real(frame):
         rows = kafka.partitions(frame)
         lagging = {node for row in rows for node in row.replicas if node not in row.in_sync}
@@ -80,11 +83,15 @@ class _Condition:
         if self.name == "leaders":
             total = sum(part.leaders or 1 for part in frame.parts if part.has_roles) or 1
         wanted = total if self.wanted is None else self.wanted
-        return QUANTITIES[self.name][1](frame), wanted
+        _help, count_in = QUANTITIES[self.name]
+        return count_in(frame), wanted
 
     def holds(self, frame: ClusterFrame) -> bool:
+        """Tell whether a frame meets the condition. `=all` means at least all."""
         have, wanted = self.count(frame)
-        return have >= wanted if self.relation == ">=" or self.wanted is None else have == wanted
+        if self.relation == ">=" or self.wanted is None:
+            return have >= wanted
+        return have == wanted
 
     def needs_logs(self, frame: ClusterFrame) -> bool:
         """Tell whether this asks for the health of the whole cluster, which includes its distributed logs."""
@@ -107,47 +114,56 @@ class Conditions(Expectation):
         return all(term.holds(frame) for term in self.terms) and not self._log_problems(frame)
 
     def _log_problems(self, frame: ClusterFrame) -> list[str]:
-        is_asked = any(term.needs_logs(frame) for term in self.terms)
-        late = [f"the broker {frame.names(x)} waits for its session" for x in frame.late_brokers()]
-        if any(term.name == "caughtup" and term.needs_logs(frame) for term in self.terms):
-            late += repairs(frame)
+        """Describe what is wrong with the distributed logs and brokers, if a condition covers them."""
+        terms = [term for term in self.terms if term.needs_logs(frame)]
+        if not terms:
+            return []
+        problems = stopped(frame) + missing_records(frame)
+        for broker in frame.late_brokers():
+            problems.append(f"the broker {frame.names(broker)} waits for its session")
+        if any(term.name == "caughtup" for term in terms):
+            problems += repairs(frame)
         if kafka.is_real(frame) and not kafka.is_replicated(frame):
-            late.append(kafka.summary(frame))
-        return stopped(frame) + missing_records(frame) + late if is_asked else []
+            problems.append(kafka.summary(frame))
+        return problems
 
     def missing(self, frame: ClusterFrame) -> str:
         """Describe the conditions that are not met."""
-        parts = []
+        reasons = []
         for term in self.terms:
             have, wanted = term.count(frame)
             if not term.holds(frame):
                 name = f"{term.part}:{term.name}" if term.part else term.name
-                parts.append(f"{name} is {have}, wanted {term.relation}{wanted}")
+                reasons.append(f"{name} is {have}, wanted {term.relation}{wanted}")
                 if (name, term.relation) == ("leader", "=") and 0 < wanted < frame.groups:
-                    parts[-1] += (
+                    reasons[-1] += (
                         f" (it counts the leaders of all {frame.groups} groups; use leader=all)"
                     )
         if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
-            parts += obstacles(frame)
+            reasons += obstacles(frame)
         if any(term.name == "caughtup" for term in self.terms):
-            silent = (part.node for part in frame.nodes if not part.knows("commit"))
-            parts += [f"{frame.names(node)} reports no commit index" for node in silent]
-        if logs := self._log_problems(frame):
-            parts.append(logs[0] + (f" (and {len(logs) - 1} more)" if logs[1:] else ""))
-        return "; ".join(parts)
+            silent = (
+                node_frame.node for node_frame in frame.nodes if not node_frame.knows("commit")
+            )
+            reasons += [f"{frame.names(node)} reports no commit index" for node in silent]
+        if log_problems := self._log_problems(frame):
+            more = f" (and {len(log_problems) - 1} more)" if len(log_problems) > 1 else ""
+            reasons.append(log_problems[0] + more)
+        return "; ".join(reasons)
 
 
 def parse_conditions(text: str) -> Conditions:
     """Parse `NAME=N` or `NAME>=N`, separated by commas. N may be `all`, and NAME may be `PART:NAME`. Otherwise a usage error."""
     terms = []
-    for part in text.split(","):
-        match = _TERM.fullmatch(part.strip())
+    for term in text.split(","):
+        match = _TERM.fullmatch(term.strip())
         if not match or match[2] not in QUANTITIES:
             names = ", ".join(QUANTITIES)
             raise UsageError(
-                f"--wait {part!r}: write NAME=N or NAME>=N, where NAME is one of {names}"
+                f"--wait {term!r}: write NAME=N or NAME>=N, where NAME is one of {names}"
                 " and N a number or 'all'",
             )
-        wanted = None if match[4] == "all" else int(match[4])
-        terms.append(_Condition(match[2], match[3], wanted, match[1] or ""))
+        part_name, name, relation, count = match.groups()
+        wanted = None if count == "all" else int(count)
+        terms.append(_Condition(name, relation, wanted, part_name or ""))
     return Conditions(tuple(terms))

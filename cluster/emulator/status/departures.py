@@ -16,7 +16,7 @@ class Departures:
     def __init__(self) -> None:
         self._change_index = 0
         """An index of group 0 from when the wanted voters were committed; 0 before that."""
-        self._awaited: dict[int, set[tuple[int, ...]]] = {}
+        self._copysets_by_node: dict[int, set[tuple[int, ...]]] = {}
         """The leaving nodes that have run during the change, with the copysets of their log records."""
 
     def begin(self) -> None:
@@ -26,13 +26,14 @@ class Departures:
     def note(self, alive: Iterable[int], logs: Mapping[int, DlogSnapshot]) -> None:
         """Remember what the leaving nodes that are `alive` store, because their status ends with their process."""
         for node in alive:
-            copysets = self._awaited.setdefault(node, set())
-            copysets.update(x for x, _ in (logs[node].copysets if node in logs else ()))
+            copysets = self._copysets_by_node.setdefault(node, set())
+            if node in logs:
+                copysets.update(copyset for copyset, _records in logs[node].copysets)
 
     def forget(self, nodes: Iterable[int]) -> None:
         """Wait no longer for the records of nodes: they have left, or their data is given up."""
         for node in nodes:
-            self._awaited.pop(node, None)
+            self._copysets_by_node.pop(node, None)
 
     def has_applied(
         self,
@@ -40,15 +41,20 @@ class Departures:
         rows: Mapping[int, Sequence[GroupSnapshot]],
         logs: Mapping[int, DlogSnapshot],
     ) -> bool:
-        """Tell whether a staying node has applied the change, and read the catalog since.
+        """Tell whether a staying node has applied the membership change, and read the catalog of logs since.
 
-        Before that, it may not know of every log.
+        Before that, the node may not know of every log. `wanted` are the target voters, and `rows`
+        has each node's groups.
         """
-        roots = {node: row for node in wanted for row in rows.get(node, ()) if row.group == 0}
-        self._change_index = self._change_index or max(row.commit for row in roots.values())
+        group_0_by_node = {
+            node: row for node in wanted for row in rows.get(node, ()) if row.group == 0
+        }
+        self._change_index = self._change_index or max(
+            row.commit for row in group_0_by_node.values()
+        )
         return any(
             row.applied >= self._change_index and (node not in logs or logs[node].members == wanted)
-            for node, row in roots.items()
+            for node, row in group_0_by_node.items()
         )
 
     def records_have_moved(
@@ -58,39 +64,45 @@ class Departures:
         answering: Set[int],
         logs: Mapping[int, DlogSnapshot],
     ) -> bool:
-        """Tell whether the nodes have copied the log records of those that leave.
+        """Tell whether the staying nodes have copied the log records of the leaving nodes.
 
-        They give up only on nodes that were dead before the change, which `check_logs` has allowed. One
-        that is slow, or has died since, may have the only copy.
+        `wanted` are the target voters. Only nodes that were dead before the change are not awaited,
+        which `check_logs` has allowed. A node that is slow, or has died since, may have the only
+        copy.
         """
-        staying = set(wanted) & answering
         if not leaving:
             return True
-        awaited = self._awaited.keys() & leaving
+        staying = set(wanted) & answering
+        awaited = self._copysets_by_node.keys() & leaving
         if not staying or not staying <= logs.keys():
-            # Without a catalog, a new node never reports.
+            # A new node never reports on logs if there is no catalog. Then nothing must be stored anywhere.
             if not all(logs[node].members for node in staying & logs.keys()):
                 return False
-            has_died_with_records = any(self._awaited[node] for node in awaited - logs.keys())
-            return not (has_died_with_records or any(log.total for log in logs.values()))
-        for copyset in (each for node in awaited for each in self._awaited[node]):
-            holders = with_substitutes(copyset, wanted)
-            if 2 * len(staying.intersection(holders)) <= len(holders):
-                return False
+            has_died_with_records = any(
+                self._copysets_by_node[node] for node in awaited - logs.keys()
+            )
+            return not (has_died_with_records or any(report.total for report in logs.values()))
+        for node in awaited:
+            for copyset in self._copysets_by_node[node]:
+                holders = with_substitutes(copyset, wanted)
+                has_majority = 2 * len(staying.intersection(holders)) > len(holders)
+                if not has_majority:
+                    return False
+        reports = [logs[node] for node in staying]
         # A partition that cannot be sealed never finishes moving. But it can be sealed later if it needs
         # only nodes that stay, and until then an awaited node may have the only copies of earlier epochs.
-        blocked = {
-            partition
-            for log in map(logs.__getitem__, staying)
-            if not (awaited and set(log.needed) <= set(wanted))
-            for partition in log.blocked
-        }
-        total = max(logs[node].total for node in staying)
+        blocked_for_good: set[int] = set()
+        for report in reports:
+            may_seal_later = awaited and set(report.needed) <= set(wanted)
+            if not may_seal_later:
+                blocked_for_good.update(report.blocked)
+        total = max(report.total for report in reports)
         return all(
-            set(log.members) == set(wanted)
-            and log.total == total  # a node that has just started may not know every partition yet
-            and blocked.issuperset(log.moving)
-            and awaited.issubset(log.leaving)
-            and awaited.isdisjoint(log.needed)
-            for log in map(logs.__getitem__, staying)
+            set(report.members) == set(wanted)
+            and report.total
+            == total  # a node that has just started may not know every partition yet
+            and blocked_for_good.issuperset(report.moving)
+            and awaited.issubset(report.leaving)
+            and awaited.isdisjoint(report.needed)
+            for report in reports
         )

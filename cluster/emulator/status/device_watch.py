@@ -1,7 +1,7 @@
 """Measures the emulated devices from frame to frame, and judges whether the host keeps up with them. Pure.
 
-A full device sets the rate, however busy the host is, because its queue hides late deliveries. Without one, the
-figures are the host's in two cases: it delivers late, or writes take much longer than the hardware explains while
+A saturated device sets the rate, however busy the host is, because its queue hides late deliveries. Without one, the
+host limits the results in two cases: it delivers late, or writes take much longer than the hardware explains while
 the CPU is short. A judgement changes only when the opposite has held for `STEADY_S`.
 """
 
@@ -28,6 +28,7 @@ from cluster.emulator.status.limits import (
     spread_limit,
 )
 from cluster.emulator.status.nodes import NodeFrame
+from node.dlog.status import PartitionSnapshot
 from node.hardware.use import HardwareUse
 from wal.common.devices import DeviceUse
 from wal.common.quantities import MS, SECOND
@@ -52,8 +53,16 @@ class _Reading(NamedTuple):
     use: HardwareUse
 
 
-class _Allowed(NamedTuple):
-    """The formulas' results for the present leaders."""
+class _WritePath(NamedTuple):
+    """The nodes that store a write, the node that sends it to them, and the copies that commit it."""
+
+    nodes: tuple[int, ...]
+    leader: int
+    quorum: int
+
+
+class _Prediction(NamedTuple):
+    """The throughput and latency that the hardware's formulas give for the present leaders."""
 
     limit: Limit
     commit_ms: float
@@ -71,107 +80,135 @@ class DeviceWatch:
     def __init__(self) -> None:
         self._readings: dict[int, deque[_Reading]] = {}
         self._last = Emulation()
-        self._doubted_s: float | None = None
+        self._differs_since_s: float | None = None
 
     def marked(self, frame: ClusterFrame, now_s: float) -> ClusterFrame:
-        """Return a frame that has hardware with its `emulation`. `now_s` is from a monotonic clock."""
+        """Return the frame with its `emulation`: the use of each device, and what limits the writes.
+
+        The frame must have emulated hardware. `now_s` is from a monotonic clock.
+        """
         devices, late_ms = self._measure(frame)
         figures = figures_of(frame)
-        allowed = _with_spared_disk(frame, figures, _allowed(frame))
-        awaited = _awaited(frame, devices, allowed)
-        full = self._full(awaited)
-        problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
-        self._last = found = Emulation(
+        prediction = _with_spared_disk(frame, figures, _predict(frame))
+        awaited = _awaited_devices(frame, devices, prediction)
+        saturated = self._saturated_device(awaited)
+        problem = "" if saturated else _host_problem(frame, figures, prediction, awaited, late_ms)
+        emulation = Emulation(
             devices=tuple(devices),
-            busiest=full or next(iter(awaited), None),
-            full=full,
+            busiest=saturated or next(iter(awaited), None),
+            full=saturated,
             late_ms=round(late_ms, 1),
-            host_problem=self._steady(problem or "", now_s),
+            host_problem=self._debounced(problem or "", now_s),
         )
-        if allowed is not None:
-            rate, device, copies = allowed.limit
-            is_near = (figures.user_bytes_per_s or 0) > rate / 2  # else something else fills it
-            found = replace(
-                found,
-                copies=copies
-                if is_near and allowed.leader and full and full.device == device
-                else None,
-                allowed_bytes_per_s=None if rate == inf else round(rate),
-                least_write_ms=allowed.commit_ms + min(allowed.client_ms),
-            )
+        self._last = emulation
+        if prediction is not None:
+            emulation = _with_prediction(emulation, prediction, figures)
         machine = frame.machine
-        time = frame.write_time
         if machine is not None:
-            machine = replace(
-                machine, behind=float(bool(found.host_problem)), is_judged=problem is not None
-            )
-        if time is not None and found.host_problem == _CPU_BOUND:
-            time = replace(
-                time, bottleneck="cpu"
-            )  # a trace cannot tell an emulated wire from a busy reader
-        elif time is not None and full is not None:
-            time = replace(time, bottleneck="fsync" if full.device == "disk" else "network")
-        disks = {x.node: x for x in devices if x.device == "disk" and x.moving >= FULL}
-        nodes = tuple(_at_disk_rate(frame, part, disks.get(part.node)) for part in frame.nodes)
-        return replace(frame, nodes=nodes, emulation=found, machine=machine, write_time=time)
+            behind = 1.0 if emulation.host_problem else 0.0
+            machine = replace(machine, behind=behind, is_judged=problem is not None)
+        write_time = frame.write_time
+        if write_time is not None and emulation.host_problem == _CPU_BOUND:
+            # A trace cannot tell an emulated wire from a busy reader.
+            write_time = replace(write_time, bottleneck="cpu")
+        elif write_time is not None and saturated is not None:
+            bottleneck = "fsync" if saturated.device == "disk" else "network"
+            write_time = replace(write_time, bottleneck=bottleneck)
+        saturated_disks = {
+            use.node: use for use in devices if use.device == "disk" and use.moving >= FULL
+        }
+        nodes = tuple(
+            _at_disk_rate(frame, node_frame, saturated_disks.get(node_frame.node))
+            for node_frame in frame.nodes
+        )
+        return replace(
+            frame, nodes=nodes, emulation=emulation, machine=machine, write_time=write_time
+        )
 
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
-        """Return the emulated devices, and the mean lateness of a sync and a round trip together."""
+        """Return the use of each emulated device, and how late the host runs a write's timers, in ms.
+
+        The lateness is the mean overrun of one sync and one round trip together.
+        """
         self._remember(frame)
         hardware = frame.hardware
         devices = []
         late_ns = 0.0
         for device in get_args(DeviceName):
-            waits = overrun_ns = 0
-            for node, (old, *_, new) in ((n, x) for n, x in self._readings.items() if len(x) > 1):
-                if (grown := _growth(old.use, new.use, device)) is None:
+            waits = 0
+            overrun_ns = 0
+            for node, readings in self._readings.items():
+                if len(readings) < 2:
                     continue
-                waits = waits + grown.waits
-                overrun_ns = overrun_ns + grown.late_ns
+                oldest = readings[0]
+                newest = readings[-1]
+                growth = _growth(oldest.use, newest.use, device)
+                if growth is None:
+                    continue
+                waits += growth.waits
+                overrun_ns += growth.late_ns
                 has_sync_time = device == "disk" and hardware.disk(node).sync_ns > 0
                 if has_sync_time or capacity(hardware, node, device) < inf:
-                    devices.append(_load(node, device, grown, new.uptime_ns - old.uptime_ns))
-            late_ns += overrun_ns / max(1, waits) * (1 if device == "disk" else 2)
+                    window_ns = newest.uptime_ns - oldest.uptime_ns
+                    devices.append(_device_load(node, device, growth, window_ns))
+            passes_per_write = 1 if device == "disk" else 2
+            late_ns += overrun_ns / max(1, waits) * passes_per_write
         return devices, late_ns / MS
 
     def _remember(self, frame: ClusterFrame) -> None:
+        """Add each node's device counters to its readings, and keep about ten that span `WINDOW_NS`.
+
+        The readings of a node begin again when it restarts, or has no fresh status.
+        """
         earlier = self._readings
         self._readings = {}
-        for part in frame.nodes:
-            if not (part.fresh and part.snapshot and part.snapshot.hardware):
+        for node_frame in frame.nodes:
+            if not (node_frame.fresh and node_frame.snapshot and node_frame.snapshot.hardware):
                 continue
-            new = _Reading(part.process.starts, part.snapshot.uptime_ns, part.snapshot.hardware)
-            own = earlier.get(part.node)
-            if own is None or own[0].starts != new.starts:
-                own = deque([new])
-            if new.uptime_ns > own[-1].uptime_ns + WINDOW_NS // 10:
-                own.append(new)
-            while len(own) > 2 and own[1].uptime_ns <= new.uptime_ns - WINDOW_NS:
-                own.popleft()
-            self._readings[part.node] = own
+            new = _Reading(
+                node_frame.process.starts,
+                node_frame.snapshot.uptime_ns,
+                node_frame.snapshot.hardware,
+            )
+            readings = earlier.get(node_frame.node)
+            if readings is None or readings[0].starts != new.starts:
+                readings = deque([new])
+            if new.uptime_ns > readings[-1].uptime_ns + WINDOW_NS // 10:
+                readings.append(new)
+            while len(readings) > 2 and readings[1].uptime_ns <= new.uptime_ns - WINDOW_NS:
+                readings.popleft()
+            self._readings[node_frame.node] = readings
 
-    def _full(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
-        """Of equally full devices, keep naming the same one."""
-        last = self._last.full
+    def _saturated_device(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
+        """Return the saturated device, if any. Of about equally saturated ones, keep naming the same."""
+        previous = self._last.full
+        threshold = STILL_FULL if previous else FULL
         busiest = max(devices, key=attrgetter("moving"), default=None)
-        if busiest is None or busiest.moving < (STILL_FULL if last else FULL):
+        if busiest is None or busiest.moving < threshold:
             return None
-        same = (x for x in devices if last and (x.node, x.device) == (last.node, last.device))
-        return next((x for x in same if x.moving >= FULL * busiest.moving), busiest)
+        if previous:
+            for use in devices:
+                is_same = (use.node, use.device) == (previous.node, previous.device)
+                if is_same and use.moving >= FULL * busiest.moving:
+                    return use
+        return busiest
 
-    def _steady(self, problem: str, now_s: float) -> str:
-        last = self._last.host_problem
-        if bool(problem) == bool(last):
-            self._doubted_s = None
-        elif self._doubted_s is None:
-            self._doubted_s = now_s
-        elif now_s >= self._doubted_s + STEADY_S:
-            self._doubted_s = None
+    def _debounced(self, problem: str, now_s: float) -> str:
+        """Return the host's problem to show. A problem appears or disappears only after `STEADY_S`."""
+        shown = self._last.host_problem
+        if bool(problem) == bool(shown):
+            self._differs_since_s = None
+        elif self._differs_since_s is None:
+            self._differs_since_s = now_s
+        elif now_s >= self._differs_since_s + STEADY_S:
+            self._differs_since_s = None
             return problem
-        return last
+        return shown
 
 
-def _load(node: int, device: str, grown: DeviceUse, window_ns: int) -> DeviceLoad:
+def _device_load(node: int, device: str, grown: DeviceUse, window_ns: int) -> DeviceLoad:
+    """Return a device's utilization and rate, from the growth of its counters in a window."""
+
     def share(time_ns: int) -> float:
         return round(min(1, max(0, time_ns / window_ns)), 2)
 
@@ -182,6 +219,7 @@ def _load(node: int, device: str, grown: DeviceUse, window_ns: int) -> DeviceLoa
 
 
 def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
+    """Return how much a device's counters have grown; None if a reading lacks it, or they were reset."""
     before = getattr(old, device)
     after = getattr(new, device)
     if before is None or after is None or after.bytes < before.bytes:
@@ -189,32 +227,56 @@ def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None
     return DeviceUse(*map(sub, _counters(after), _counters(before), strict=False))
 
 
+def _with_prediction(emulation: Emulation, prediction: _Prediction, figures: Figures) -> Emulation:
+    """Return the measurement with what the formulas allow."""
+    rate, device, copies = prediction.limit
+    # Far below the limit, something other than the users' writes saturates the device.
+    is_near_limit = (figures.user_bytes_per_s or 0) > rate / 2
+    is_as_predicted = emulation.full is not None and emulation.full.device == device
+    return replace(
+        emulation,
+        copies=copies if is_near_limit and prediction.leader and is_as_predicted else None,
+        allowed_bytes_per_s=None if rate == inf else round(rate),
+        least_write_ms=prediction.commit_ms + min(prediction.client_ms),
+    )
+
+
 def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:
-    """Return the bytes per second of a busy disk. It counts a request at its start, which may precede the window."""
-    most = capacity(frame.hardware, use.node, "disk")
-    return min(most, use.bytes_per_s or most * use.moving)
+    """Return the bytes per second of a busy disk, at most its capacity.
+
+    A disk counts a request at its start. If that precedes the window, the rate follows from the
+    busy time.
+    """
+    rate_max = capacity(frame.hardware, use.node, "disk")
+    return min(rate_max, use.bytes_per_s or rate_max * use.moving)
 
 
-def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | None) -> NodeFrame:
-    """A log counts a batch when its sync ends. If that takes seconds, show the disk's rate, and not 0 and then a spike."""
-    rates = part.rates
-    snapshot = part.snapshot
+def _at_disk_rate(
+    frame: ClusterFrame, node_frame: NodeFrame, saturated: DeviceLoad | None
+) -> NodeFrame:
+    """Return the node with the rate of its saturated disk, if its log reports 0 or an impossible rate.
+
+    A log counts a batch when its sync ends. If that takes seconds, show the disk's rate, and not 0
+    and then a spike.
+    """
+    rates = node_frame.rates
+    snapshot = node_frame.snapshot
     if saturated is None or rates is None or snapshot is None:
-        return part
+        return node_frame
     rate = disk_rate(frame, saturated)
     if rates.shown_bytes_per_s and not exceeds(rates.shown_bytes_per_s, rate / saturated.moving):
-        return part
+        return node_frame
     if rates.disk is not None:
         rates = replace(rates, disk=replace(rates.disk, bytes_per_s=rate), file_bytes_per_s=rate)
     elif snapshot.dlog and snapshot.dlog.written_bytes > snapshot.wal.bytes_written:
         rates = replace(rates, wal_bytes_per_s=0, dlog_bytes_per_s=rate)
     else:
         rates = replace(rates, wal_bytes_per_s=rate, dlog_bytes_per_s=0)
-    return replace(part, rates=rates)
+    return replace(node_frame, rates=rates)
 
 
-def _allowed(frame: ClusterFrame) -> _Allowed | None:
-    """Apply the formulas. None without a quorum, and for a system whose replication is not known."""
+def _predict(frame: ClusterFrame) -> _Prediction | None:
+    """Apply the hardware's formulas. None without a quorum, and for a system whose replication is not known."""
     hardware = frame.hardware
     nodes = frame.present()
     leader = frame.leader()
@@ -222,114 +284,155 @@ def _allowed(frame: ClusterFrame) -> _Allowed | None:
         return None
     if leader is None or len(nodes) < frame.quorum():
         return None
-    rates = [part.rates for part in frame.nodes if part.rates]
-    has_records = sum(x.dlog_bytes_per_s - x.wal_bytes_per_s for x in rates) > 0
-    rows = [x for x in partitions(frame) if x.phase == "active"] if has_records else []
-    writing = {x.node for x in frame.nodes if x.rates and x.rates.user_bytes_per_s}
-    rows = [x for x in rows if x.lag or x.sequencer in writing] or rows
-    paths = {(x.nodes, x.sequencer, min(x.quorums[1], len(x.nodes))) for x in rows} or {
-        (nodes, part.node, frame.quorum())
-        for part in map(frame.node, nodes if frame.groups > 1 else [leader])
-        if part.snapshot and any(x.role == "leader" for x in part.snapshot.groups)
-    }
-    if not (leaders := {node for _, node, _ in paths}):
+    copies = len(nodes)
+    paths = set()
+    written = _written_partitions(frame)
+    for row in written:
+        record_copies, write_quorum, _read_quorum = row.quorums
+        copies = min(copies, record_copies)
+        paths.add(_WritePath(row.nodes, row.sequencer, min(write_quorum, len(row.nodes))))
+    if not written:
+        candidates = nodes if frame.groups > 1 else [leader]
+        paths = {
+            _WritePath(nodes, node, frame.quorum())
+            for node in candidates
+            if _leads_a_group(frame.node(node))
+        }
+    leaders = {path.leader for path in paths}
+    if not leaders:
         return None
-    if is_spread := bool(rows) or len(leaders) > 1:
-        stores = {node for own, _, _ in paths for node in own}
-        copies = min([len(nodes), *(x.quorums[0] for x in rows)])
+    is_spread = bool(written) or len(leaders) > 1
+    if is_spread:
+        stores = {node for path in paths for node in path.nodes}
         limit = spread_limit(hardware, stores, leaders, copies)
     else:
         limit = group_limit(hardware, nodes, leader, frame.quorum())
     if frame.knobs and frame.knobs.compression != "none":
         limit = limit._replace(bytes_per_s=inf)  # it depends on the values
     commit_ms = max(commit_ns(hardware, *path) for path in paths) / MS
-    regions = (
-        [x.region for x in frame.load.regions if x.region in hardware.regions] if frame.load else []
-    )
-    trips_ms = [
+    trips_ms = _client_trips_ms(frame, leaders)
+    return _Prediction(limit, commit_ms, trips_ms, None if is_spread else leader)
+
+
+def _written_partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
+    """Return the partitions of distributed logs that take writes; none if Raft's logs take more bytes."""
+    rates = [node_frame.rates for node_frame in frame.nodes if node_frame.rates]
+    if sum(rate.dlog_bytes_per_s - rate.wal_bytes_per_s for rate in rates) <= 0:
+        return []
+    active = [row for row in partitions(frame) if row.phase == "active"]
+    writing = {
+        node_frame.node
+        for node_frame in frame.nodes
+        if node_frame.rates and node_frame.rates.user_bytes_per_s
+    }
+    return [row for row in active if row.lag or row.sequencer in writing] or active
+
+
+def _leads_a_group(node_frame: NodeFrame) -> bool:
+    groups = node_frame.snapshot.groups if node_frame.snapshot else ()
+    return any(state.role == "leader" for state in groups)
+
+
+def _client_trips_ms(frame: ClusterFrame, leaders: set[int]) -> list[float]:
+    """Return the round trip from each region of the load to its farthest leader."""
+    hardware = frame.hardware
+    regions = []
+    if frame.load:
+        regions = [load.region for load in frame.load.regions if load.region in hardware.regions]
+    return [
         2 * max(hardware.client_one_way_ns(node, region) for node in leaders) / MS
-        for region in regions or [""]
+        for region in regions or [""]  # "" is the default region of clients
     ]
-    return _Allowed(limit, commit_ms, trips_ms, None if is_spread else leader)
 
 
 def _with_spared_disk(
-    frame: ClusterFrame, figures: Figures, allowed: _Allowed | None
-) -> _Allowed | None:
-    """Leave out the leader's disk while writes are measurably faster than it.
+    frame: ClusterFrame, figures: Figures, prediction: _Prediction | None
+) -> _Prediction | None:
+    """Return the prediction without the leader's disk, if writes are measurably faster than that disk.
 
-    No formula can tell: a leader waits for its own disk only with an engine on disk, or when its log's queue is full.
+    No formula can tell: a leader waits for its own disk only with an engine on disk, or when its
+    log's queue is full.
     """
-    if allowed is None or allowed.leader is None or not figures.writes_per_s:
-        return allowed
-    limit = quorum_limit(frame.hardware, frame.present(), allowed.leader, frame.quorum())
-    own_rate = capacity(frame.hardware, allowed.leader, "disk")
-    sync_ns, _ = frame.node(allowed.leader).fsync_times_ns or (0, 0)
-    is_ahead = exceeds(figures.user_bytes_per_s, own_rate) or exceeds(
-        sync_ns / MS, figures.p50_ms or inf
-    )
-    syncs_slower = frame.hardware.disk(allowed.leader).sync_ns / MS > allowed.commit_ms
-    if is_ahead and (own_rate < limit.bytes_per_s or syncs_slower):
-        return allowed._replace(limit=max(limit, allowed.limit), spares_own_disk=True)
-    return allowed
+    if prediction is None or prediction.leader is None or not figures.writes_per_s:
+        return prediction
+    leader = prediction.leader
+    limit = quorum_limit(frame.hardware, frame.present(), leader, frame.quorum())
+    disk_rate_max = capacity(frame.hardware, leader, "disk")
+    sync_p50_ns, _ = frame.node(leader).fsync_times_ns or (0, 0)
+    beats_disk_rate = exceeds(figures.user_bytes_per_s, disk_rate_max)
+    beats_sync_time = exceeds(sync_p50_ns / MS, figures.p50_ms or inf)
+    has_lower_rate = disk_rate_max < limit.bytes_per_s
+    syncs_slower = frame.hardware.disk(leader).sync_ns / MS > prediction.commit_ms
+    if (beats_disk_rate or beats_sync_time) and (has_lower_rate or syncs_slower):
+        return prediction._replace(limit=max(limit, prediction.limit), spares_own_disk=True)
+    return prediction
 
 
-def _awaited(
-    frame: ClusterFrame, devices: Sequence[DeviceLoad], allowed: _Allowed | None
+def _awaited_devices(
+    frame: ClusterFrame, devices: Sequence[DeviceLoad], prediction: _Prediction | None
 ) -> list[DeviceLoad]:
-    """Return the devices for which writes wait, the busiest first. A quorum can spare the slowest followers."""
-    ordered = sorted(devices, key=lambda x: (x.moving >= STILL_FULL, x.busy), reverse=True)
-    if allowed is not None and (leader := allowed.leader) is not None:
-        present = frame.present()
-        spare = len(present) - frame.quorum()
-        if allowed.spares_own_disk:
-            ordered = [x for x in ordered if (x.node, x.device) != (leader, "disk")]
-            spare -= 1
-        followers = [
-            *dict.fromkeys(x.node for x in ordered if x.node != leader and x.node in present)
-        ]
-        needed = {leader, *followers[spare:]}
-        ordered = [x for x in ordered if x.node in needed]
-    return ordered
+    """Return the devices for which writes wait, the busiest first.
+
+    A quorum does not need the slowest followers, so their devices are left out.
+    """
+    ordered = sorted(devices, key=lambda use: (use.moving >= STILL_FULL, use.busy), reverse=True)
+    if prediction is None or prediction.leader is None:
+        return ordered
+    leader = prediction.leader
+    present = frame.present()
+    spare_count = len(present) - frame.quorum()
+    if prediction.spares_own_disk:
+        ordered = [use for use in ordered if (use.node, use.device) != (leader, "disk")]
+        spare_count -= 1
+    busiest_first = dict.fromkeys(use.node for use in ordered)
+    followers = [node for node in busiest_first if node != leader and node in present]
+    needed = {leader, *followers[spare_count:]}
+    return [use for use in ordered if use.node in needed]
 
 
 def _host_problem(
     frame: ClusterFrame,
     figures: Figures,
-    allowed: _Allowed | None,
+    prediction: _Prediction | None,
     awaited: Sequence[DeviceLoad],
     late_ms: float,
 ) -> str | None:
-    """Say why the figures are the host's; "" if they are not, and None if its CPU cannot be judged."""
+    """Say why the host, and not the emulated hardware, limits the results.
+
+    Return "" if the host keeps up, and None if nothing tells whether its CPU is the limit.
+    """
     knobs = frame.knobs or Knobs()
     latency_ms = figures.p50_ms or figures.read_p50_ms
     if frame.kind.runs_raft and not (figures.writes_per_s or figures.reads_per_s):
         return None
-    is_judged = reaches_rate(frame)
-    is_hindered = any(x.action not in ("kill", "stop", "pause") for x in frame.faults)
-    if latency_ms and allowed and not (is_judged or knobs.slow or is_hindered):
-        if not (awaited or _usual_ms(knobs, allowed)):
+    is_cpu_judged = reaches_rate(frame)
+    has_slowing_fault = any(fault.action not in ("kill", "stop", "pause") for fault in frame.faults)
+    if latency_ms and prediction and not (is_cpu_judged or knobs.slow or has_slowing_fault):
+        if not (awaited or _idle_write_ms(knobs, prediction)):
             return "no emulated device is a limit"
-        # At worst, the three kinds of devices take turns. `_usual_ms` has the time of the syncs.
-        by_share = sorted(awaited, key=attrgetter("moving"))
-        busy = sum({x.device: x.moving for x in by_share}.values())
-        if (
-            knobs.is_poisson
-            and (load := frame.load)
-            and load.is_overloaded
-            and figures.writes_per_s
-        ):
+        load = frame.load
+        if knobs.is_poisson and load and load.is_overloaded and figures.writes_per_s:
             # The wait in the load's queue says nothing about the host. Little's law gives the rest.
             knobs = replace(knobs, writers=max(1, load.writers))
             latency_ms = min(latency_ms, 1000 * knobs.writers / figures.writes_per_s)
-        explained = _usual_ms(knobs, allowed) / latency_ms + busy
-        if explained < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
+        explained_share = _idle_write_ms(knobs, prediction) / latency_ms + _moving_share(awaited)
+        if explained_share < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
             return _CPU_BOUND
-        is_judged = bool(figures.writes_per_s)  # a read may need far less than `_usual_ms`
+        is_cpu_judged = bool(figures.writes_per_s)  # a read may need far less than a write
     latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
     if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms):
         return "its timers run late"
-    return "" if is_judged else None
+    return "" if is_cpu_judged else None
+
+
+def _moving_share(devices: Sequence[DeviceLoad]) -> float:
+    """Return the largest share of a write's time that moving data can explain.
+
+    At worst, the busiest disk, sending NIC and receiving NIC work one after the other, so their shares add up.
+    """
+    ascending = sorted(devices, key=attrgetter("moving"))
+    highest_by_kind = {use.device: use.moving for use in ascending}
+    return sum(highest_by_kind.values())
 
 
 def reaches_rate(frame: ClusterFrame) -> bool:
@@ -338,24 +441,27 @@ def reaches_rate(frame: ClusterFrame) -> bool:
     load = frame.load
     if not (knobs and knobs.load and load and knobs.rate) or load.is_overloaded:
         return False
-    least = FULL * knobs.rate
-    done = load.writes_per_s + load.reads_per_s
+    rate_min = FULL * knobs.rate
+    answered_per_s = load.writes_per_s + load.reads_per_s
     if knobs.is_poisson:  # three standard deviations of the arrivals in the window
-        least = min(least, knobs.rate - 3 * sqrt(knobs.rate / LOAD_WINDOW_S))
-    return done > 0 and done >= least
+        rate_min = min(rate_min, knobs.rate - 3 * sqrt(knobs.rate / LOAD_WINDOW_S))
+    return answered_per_s > 0 and answered_per_s >= rate_min
 
 
-def _usual_ms(knobs: Knobs, allowed: _Allowed) -> float:
-    """Return how long a write may take on idle devices. It waits for the batches before it, and then for its own."""
+def _idle_write_ms(knobs: Knobs, prediction: _Prediction) -> float:
+    """Return how long a write may take on idle devices: one commit for each batch ahead, and one for its own."""
     batch = 1 if knobs.sync == "naive" else knobs.batch or knobs.writers
     rounds = 1 + max(1, knobs.writers / batch)
-    return max(allowed.client_ms) + rounds * (allowed.commit_ms + knobs.sync_ms + knobs.wait_ms)
+    return max(prediction.client_ms) + rounds * (
+        prediction.commit_ms + knobs.sync_ms + knobs.wait_ms
+    )
 
 
 def _lacks_cpu(frame: ClusterFrame) -> bool:
-    time = frame.write_time
+    """Tell whether the machine, a node or the cluster's own load is short of CPU."""
+    write_time = frame.write_time
     return (
         (frame.machine is not None and frame.machine.is_saturated)
-        or any((part.process.cpu_percent or 0) >= BUSY_PERCENT for part in frame.nodes)
-        or (time is not None and time.at_client and time.bottleneck == "cpu")
+        or any((node_frame.process.cpu_percent or 0) >= BUSY_PERCENT for node_frame in frame.nodes)
+        or (write_time is not None and write_time.at_client and write_time.bottleneck == "cpu")
     )

@@ -26,9 +26,11 @@ NO_CATALOG: Final = (
 
 
 def reports(frame: ClusterFrame) -> dict[int, DlogSnapshot]:
-    """Return the status of the nodes that answer."""
+    """Return the status of the distributed logs on each node that answers."""
     return {
-        x.node: x.snapshot.dlog for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.dlog
+        node_frame.node: node_frame.snapshot.dlog
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot and node_frame.snapshot.dlog
     }
 
 
@@ -41,9 +43,12 @@ def partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
 
 
 def _with_cuts(row: PartitionSnapshot, frame: ClusterFrame) -> PartitionSnapshot:
-    """An idle sequencer cannot know that a fault would stop its next record."""
+    """Return the partition with a `problem` if a fault cuts it off from too many storage nodes.
+
+    An idle sequencer cannot know that a fault would stop its next record.
+    """
     cut = frame.cut_stores(row)
-    able = {x.node for x in frame.nodes if x.fresh} - cut
+    able = {node_frame.node for node_frame in frame.nodes if node_frame.fresh} - cut
     if row.problem or not cut or row.placement.can_write(able):
         return row
     return replace(
@@ -61,28 +66,31 @@ class Lag(NamedTuple):
 
 
 def lags(frame: ClusterFrame) -> list[Lag]:
-    """Return the consumer groups, the largest lag first."""
-    found = reports(frame)
+    """Return the consumer groups with their lags, the largest lag first."""
+    by_node = reports(frame)
     rows = {row.id: row for row in partitions(frame)}
-    fullest = max(found.values(), key=lambda x: len(x.groups), default=DlogSnapshot())
-    report = found.get(frame.leader() or 0, fullest)
-    is_complete = len(rows) >= report.total  # then a partition without a row was removed
+    fullest = max(by_node.values(), key=lambda report: len(report.groups), default=DlogSnapshot())
+    report = by_node.get(frame.leader() or 0, fullest)
+    has_all_rows = len(rows) >= report.total  # then a partition without a row was removed
     result = []
     for group in report.groups:
-        own = [
+        committed = [
             (rows[partition], offset) for partition, offset in group.offsets if partition in rows
         ]
-        is_known = own and (is_complete or len(own) == len(group.offsets))
-        is_known = is_known and all(row.phase in ("active", "ended") for row, _ in own)
-        lag = sum(max(0, row.released - max(row.start, offset)) for row, offset in own)
-        logs = tuple(sorted({row.log for row, _ in own}))
-        if own or group.members != 0 or not is_complete:
-            result.append(Lag(group, logs, lag if is_known else None))
-    return sorted(result, key=lambda x: (-(x.offsets or 0), x.group.name))
+        if not committed and group.members == 0 and has_all_rows:
+            continue
+        covers_group = has_all_rows or len(committed) == len(group.offsets)
+        are_ends_known = all(row.phase in ("active", "ended") for row, _ in committed)
+        behind = None
+        if committed and covers_group and are_ends_known:
+            behind = sum(max(0, row.released - max(row.start, offset)) for row, offset in committed)
+        logs = tuple(sorted({row.log for row, _ in committed}))
+        result.append(Lag(group, logs, behind))
+    return sorted(result, key=lambda lag: (-(lag.offsets or 0), lag.group.name))
 
 
 def copysets(frame: ClusterFrame) -> Counter[Nodes]:
-    """Return how many records each copyset has."""
+    """Return how many records each copyset has: the most that any of its nodes reports."""
     found: Counter[Nodes] = Counter()
     for report in reports(frame).values():
         found |= Counter(dict(report.copysets))
@@ -90,12 +98,12 @@ def copysets(frame: ClusterFrame) -> Counter[Nodes]:
 
 
 def is_repaired(frame: ClusterFrame) -> bool:
-    """Tell whether all nodes answer, and each has as many records of a copyset as the other members."""
-    found = {node: dict(report.copysets) for node, report in reports(frame).items()}
-    return len(found) == len(frame.nodes) and all(
-        found[node].get(copyset) == records
+    """Tell whether all nodes answer, and each has as many records of a copyset as the copyset's other nodes."""
+    stored = {node: dict(report.copysets) for node, report in reports(frame).items()}
+    return len(stored) == len(frame.nodes) and all(
+        stored[node].get(copyset) == records
         for copyset, records in copysets(frame).items()
-        for node in found.keys() & copyset
+        for node in stored.keys() & copyset
     )
 
 
@@ -113,31 +121,41 @@ def stopped(frame: ClusterFrame) -> list[str]:
 def without_sequencer(frame: ClusterFrame) -> list[str]:
     """Name the first partition that waits for an election. `troubles` leaves these out, as most end at once."""
     rows = [row for row in partitions(frame) if row.phase == "electing" and not row.problem]
+    if not rows:
+        return []
+    first = rows[0]
     more = f" (and {len(rows) - 1} more)" if len(rows) > 1 else ""
-    return [f"log {x.log}, partition {x.number}{more}: {_PHASES[x.phase]}" for x in rows[:1]]
+    return [f"log {first.log}, partition {first.number}{more}: {_PHASES[first.phase]}"]
 
 
 def lacks_catalog(frame: ClusterFrame) -> bool:
     """Tell whether the nodes store records, but know of no log at all."""
-    every = reports(frame).values()
-    return any(x.lacks_catalog for x in every) and not any(x.total for x in every)
+    all_reports = reports(frame).values()
+    return any(report.lacks_catalog for report in all_reports) and not any(
+        report.total for report in all_reports
+    )
 
 
 def repairs(frame: ClusterFrame) -> list[str]:
     """Name each node that may still lack copies of records."""
-    found = reports(frame)
-    if not any(report.total for report in found.values()):
+    by_node = reports(frame)
+    if not any(report.total for report in by_node.values()):
         return []
-    due = [each for report in found.values() for each in report.due]
+    due = [position for report in by_node.values() for position in report.due]
 
     def lacks_copies(report: DlogSnapshot) -> bool:
+        """Tell whether a node is repairing, or has not checked a partition up to the offset that is due."""
         checked = dict(report.checked)
-        return bool(report.repairing) or any(checked.get(x, 0) < offset for x, offset in due)
+        return bool(report.repairing) or any(
+            checked.get(partition, 0) < offset for partition, offset in due
+        )
 
     return [
-        f"{frame.names(x.node)} is still checking its copies of log records"
-        for x in frame.nodes
-        if x.node not in found or not found[x.node].members or lacks_copies(found[x.node])
+        f"{frame.names(node_frame.node)} is still checking its copies of log records"
+        for node_frame in frame.nodes
+        if node_frame.node not in by_node
+        or not by_node[node_frame.node].members
+        or lacks_copies(by_node[node_frame.node])
     ]
 
 
@@ -146,29 +164,31 @@ def unlisted(frame: ClusterFrame) -> set[int]:
 
     One node alone may just not have seen a new log yet.
     """
-    every = reports(frame).values()
-    listed = {partition for report in every for partition, _ in report.checked}
-    return {partition for report in every for partition in report.unlisted} - listed
+    all_reports = reports(frame).values()
+    listed = {partition for report in all_reports for partition, _ in report.checked}
+    return {partition for report in all_reports for partition in report.unlisted} - listed
 
 
 def troubles(frame: ClusterFrame) -> list[str]:
     """Say what is wrong with the logs, in at most five lines."""
-    every = reports(frame).values()
     if lacks_catalog(frame):
         return [NO_CATALOG]
-    stuck = [row for row in partitions(frame) if row.problem]
-    more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
-    lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
+    all_reports = reports(frame).values()
+    rows = partitions(frame)
+    lines = []
+    if stuck := [row for row in rows if row.problem]:
+        first = stuck[0]
+        more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
+        lines.append(f"log {first.log}, partition {first.number}{more}: {first.problem}")
     if unlisted(frame):
         lines.append(UNLISTED)
-    held = {partition for report in every for partition in report.held}
-    lines += [
-        f"log {row.log}, partition {row.number}: retention waits for an open transaction;"
-        " see: raftdeck dlog transactions"
-        for row in (partitions(frame) if held else ())
-        if row.id in held
-    ][:1]
-    if needed := {node for report in every for node in report.retention_needs}:
+    held_ids = {partition for report in all_reports for partition in report.held}
+    if held := next((row for row in rows if row.id in held_ids), None):
+        lines.append(
+            f"log {held.log}, partition {held.number}: retention waits for an open transaction;"
+            " see: raftdeck dlog transactions"
+        )
+    if needed := {node for report in all_reports for node in report.retention_needs}:
         lines.append(
             f"retention waits for {_names(needed)}, which may have records of transactions"
         )
@@ -177,18 +197,26 @@ def troubles(frame: ClusterFrame) -> list[str]:
 
 def awaits_records(report: DlogSnapshot, frame: ClusterFrame) -> bool:
     """Tell whether a node misses records that a silent member, even a leaving one, may still have."""
-    current = {*report.members, *(each.node for each in frame.nodes)}
-    return bool(report.missing) and (not report.members or not current.isdisjoint(report.needed))
+    if not report.missing:
+        return False
+    if not report.members:  # it has not read the catalog yet
+        return True
+    members = {*report.members, *(node_frame.node for node_frame in frame.nodes)}
+    return not members.isdisjoint(report.needed)
 
 
 def missing_records(frame: ClusterFrame) -> list[str]:
     """Say in one line how many released records cannot be read until a member answers, if there are any."""
-    count = max((x.missing for x in reports(frame).values() if awaits_records(x, frame)), default=0)
+    count = max(
+        (report.missing for report in reports(frame).values() if awaits_records(report, frame)),
+        default=0,
+    )
     records = counted(count, "record of logs has", "records of logs have")
     return [f"{records} no copy on the nodes that answer"] if count else []
 
 
 def _lost_records(frame: ClusterFrame) -> list[str]:
+    """Say in one line how many records are lost for good, if there are any."""
     count = max((report.missing for report in reports(frame).values()), default=0)
     line = (
         f"{counted(count, 'record of logs is', 'records of logs are')} lost; `raftdeck dlog consume LOG` names their offsets,"

@@ -44,14 +44,17 @@ TRANSFERS: Final = frozenset(
 
 def has_given_up(node: int, state: GroupSnapshot) -> bool:
     """Tell whether a node has stepped down although a quorum heard it. The others notice only its silence."""
-    return (state.lost_reason, state.lost_leader) == (
-        "no_progress",
-        node,
-    ) and state.role != "leader"
+    stepped_down = state.lost_reason == "no_progress" and state.lost_leader == node
+    return stepped_down and state.role != "leader"
 
 
 def _given_up(frame: ClusterFrame, group: int) -> set[int]:
-    return {x.node for x in frame.nodes if (own := x.group(group)) and has_given_up(x.node, own)}
+    """Return the nodes that have stepped down as leader because no quorum confirmed their entries."""
+    return {
+        node_frame.node
+        for node_frame in frame.nodes
+        if (state := node_frame.group(group)) and has_given_up(node_frame.node, state)
+    }
 
 
 def why_elected(state: GroupSnapshot, *, given_up: Container[int] = ()) -> str:
@@ -59,14 +62,14 @@ def why_elected(state: GroupSnapshot, *, given_up: Container[int] = ()) -> str:
 
     `given_up` has the nodes for which `has_given_up` holds.
     """
-    has_cause = state.lost_reason == "silence" and state.lost_leader in given_up
-    text = REASONS.get("no_progress" if has_cause else state.lost_reason, "")
+    has_stepped_down = state.lost_reason == "silence" and state.lost_leader in given_up
+    text = REASONS.get("no_progress" if has_stepped_down else state.lost_reason, "")
     return text.format(leader=f"n{state.lost_leader}", ms=f"{state.lost_after_ns / 1e6:.0f}")
 
 
 def who_elected(votes: Sequence[int]) -> str:
     """Name the votes that a leader had when it won. Empty if its node does not report them."""
-    return " ".join(["votes of", *(f"n{n}" for n in votes)]) if votes else ""
+    return " ".join(["votes of", *(f"n{node}" for node in votes)]) if votes else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,39 +107,48 @@ def explain(
     leader = frame.leader(group)
     state = None if leader is None else frame.node(leader).group(group)
     if state is None:
-        waiting = {part.node: _waits_for(frame, part, group) for part in frame.nodes}
+        waiting = {
+            node_frame.node: _waits_for(frame, node_frame, group) for node_frame in frame.nodes
+        }
         return Explanation(group, None, None, "", waiting, ballots=ballots(records, group, None))
     why = why_elected(state, given_up=_given_up(frame, group))
-    told = ballots(records, group, state.term)
-    return Explanation(group, leader, state.term, why, {}, votes=state.elected_by, ballots=told)
+    ballot_lines = ballots(records, group, state.term)
+    return Explanation(
+        group, leader, state.term, why, {}, votes=state.elected_by, ballots=ballot_lines
+    )
 
 
-def _waits_for(frame: ClusterFrame, part: NodeFrame, group: int) -> str:
+def _waits_for(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
     """Say what a node waits for while nobody leads."""
-    if part.process.state in PROCESSES:
-        how = ending(part.process)
-        return f"{part.process.state.value}{f' ({how})' if how else ''}: it cannot vote"
-    state = part.group(group)
+    if node_frame.process.state in PROCESSES:
+        how = ending(node_frame.process)
+        detail = f" ({how})" if how else ""
+        return f"{node_frame.process.state.value}{detail}: it cannot vote"
+    state = node_frame.group(group)
     if state is None:
         return "starting: it reads its log"
-    if part.node in frame.late(group):
-        return f"unknown: its status is {(part.snapshot_age_ms or 0) / 1000:.0f} s old"
-    if not part.fresh:
-        return f"silent for {(part.snapshot_age_ms or 0) / 1000:.0f} s: it cannot vote"
-    if frame.obstacle(part.node, group) in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
+    if node_frame.node in frame.late(group):
+        return f"unknown: its status is {(node_frame.snapshot_age_ms or 0) / 1000:.0f} s old"
+    if not node_frame.fresh:
+        return f"silent for {(node_frame.snapshot_age_ms or 0) / 1000:.0f} s: it cannot vote"
+    if frame.obstacle(node_frame.node, group) in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
         return "waits for its disk: a vote must be durable"
-    if state.voters and part.node not in (*state.voters, *state.outgoing):
+    if state.voters and node_frame.node not in (*state.voters, *state.outgoing):
         return "does not vote: it waits for a leader"
     lost = why_elected(state, given_up=_given_up(frame, group))
     since = f"; {lost}" if lost and state.leader == 0 else ""
     if state.role in ("candidate", "pre_candidate"):
         return _campaign(frame, state, group) + since
-    if part.node in frame.held():
+    if node_frame.node in frame.held():
         follows = f"still follows n{state.leader}; " if state.leader else ""
-        return f"{follows}its timer is held; campaigns after: raftdeck node timeout n{part.node}"
+        return (
+            f"{follows}its timer is held; campaigns after: raftdeck node timeout n{node_frame.node}"
+        )
     if state.leader:
-        return f"still follows n{state.leader}; campaigns if it hears nothing for {_ms(state)}"
-    return f"campaigns in {_ms(state)} if no other node does{since}"
+        return (
+            f"still follows n{state.leader}; campaigns if it hears nothing for {_timer_text(state)}"
+        )
+    return f"campaigns in {_timer_text(state)} if no other node does{since}"
 
 
 def _campaign(frame: ClusterFrame, state: GroupSnapshot, group: int) -> str:
@@ -146,11 +158,15 @@ def _campaign(frame: ClusterFrame, state: GroupSnapshot, group: int) -> str:
     names = ", ".join(votes) or "nobody"
     text = f"waits for votes: has {len(votes)} ({names}), needs {quorum_size(len(voters))}"
     newer = [
-        f"n{part.node}"
-        for part in frame.nodes
-        if part.fresh and (other := part.group(group)) and _log_end(other) > _log_end(state)
+        f"n{node_frame.node}"
+        for node_frame in frame.nodes
+        if node_frame.fresh
+        and (other := node_frame.group(group))
+        and _log_end(other) > _log_end(state)
     ]
-    return text + (f"; {', '.join(newer)} will refuse: newer log" if newer else "")
+    if newer:
+        text += f"; {', '.join(newer)} will refuse: newer log"
+    return text
 
 
 def _log_end(state: GroupSnapshot) -> tuple[int, int]:
@@ -158,5 +174,6 @@ def _log_end(state: GroupSnapshot) -> tuple[int, int]:
     return (state.log[-1] if state.log else 0, state.last)
 
 
-def _ms(state: GroupSnapshot) -> str:
+def _timer_text(state: GroupSnapshot) -> str:
+    """Return the time left on a node's election timer, as in "120 ms"."""
     return f"{max(0, state.timer_ns) / 1e6:.0f} ms"

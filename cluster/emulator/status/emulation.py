@@ -43,6 +43,6 @@ class Emulation:
     """Why this computer limits the results; empty if it keeps up."""
 
     def busy(self, node: int, *devices: str) -> float | None:
-        """Return the share of the busiest of some devices of a node."""
-        own = (x.busy for x in self.devices if x.node == node and x.device in devices)
-        return max(own, default=None)
+        """Return the utilization of the busiest of these devices of a node, from 0 to 1; None if unknown."""
+        shares = (use.busy for use in self.devices if use.node == node and use.device in devices)
+        return max(shares, default=None)

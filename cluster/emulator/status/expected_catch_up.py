@@ -1,4 +1,4 @@
-"""What a scenario can expect of a return: `caught up n3 by snapshot with 100 entries within 5s`. Pure."""
+"""What a scenario can expect of a catch-up: `caught up n3 by snapshot with 100 entries within 5s`. Pure."""
 
 import re
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ _FORM: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class ExpectedCatchUp(Expectation):
-    """The nodes, and what must hold for the newest return of each."""
+    """The nodes, and what must hold for the newest catch-up of each."""
 
     selector: str
     by: str
@@ -39,17 +39,30 @@ class ExpectedCatchUp(Expectation):
         return " ".join(words)
 
     def problem(self, frame: ClusterFrame, node: int, commit: int) -> str:
-        """Say what does not hold; empty if all does. A node that has not applied `commit` has a return ahead."""
+        """Say why a node's catch-up does not meet the expectation; empty if it does.
+
+        A node that has not applied index `commit` must still catch up, whatever its last catch-up
+        says.
+        """
         name = frame.names(node)
-        part = next((part for part in frame.nodes if part.node == node), None)
-        if part is None or (way := part.way_back) is None:
+        node_frame = next(
+            (node_frame for node_frame in frame.nodes if node_frame.node == node), None
+        )
+        if node_frame is None or node_frame.way_back is None:
             return f"{name} has not returned"
-        if way.is_over and not (part.fresh and (part.figure("applied") or 0) >= commit):
+        catch_up = node_frame.way_back
+        has_applied = node_frame.fresh and (node_frame.figure("applied") or 0) >= commit
+        if catch_up.is_over and not has_applied:
             return f"{name} has not reported entry {commit:,} as applied"
-        means = "snapshot" if way.snapshots else "entries" if way.entries else ""
-        has_enough = self.by in ("", means) and way.entries >= self.entries_min
-        holds = way.is_over and has_enough and way.seconds <= self.seconds_max
-        return "" if holds else f"{name} {outcome_text(way)}"
+        means = ""
+        if catch_up.snapshots:
+            means = "snapshot"
+        elif catch_up.entries:
+            means = "entries"
+        has_fetched = self.by in ("", means) and catch_up.entries >= self.entries_min
+        if catch_up.is_over and has_fetched and catch_up.seconds <= self.seconds_max:
+            return ""
+        return f"{name} {outcome_text(catch_up)}"
 
 
 def parse_return(text: str) -> ExpectedCatchUp:
@@ -58,8 +71,9 @@ def parse_return(text: str) -> ExpectedCatchUp:
         raise UsageError(
             f"expect {text!r}: write {CAUGHT_UP} NODES [by snapshot|by entries] [with N entries] [within TIME]"
         )
+    selector, means, entries, within = found.groups()
     try:
-        seconds = float(read_quantity(found[4], "s")) if found[4] else inf
+        seconds = float(read_quantity(within, "s")) if within else inf
     except ValueError, OverflowError:
         raise UsageError(f"expect {text!r}: after 'within', write a time such as 5s") from None
-    return ExpectedCatchUp(found[1], found[2] or "", int(found[3] or 0), seconds)
+    return ExpectedCatchUp(selector, means or "", int(entries or 0), seconds)

@@ -1,4 +1,4 @@
-"""The figures of a whole cluster: writes, their latency, and the bytes that they cause.
+"""The metrics of a whole cluster: writes, their latency, and the bytes that they cause.
 
 `status`, the dashboard and the report all take them from here (docs/reference/figures.md).
 """
@@ -53,9 +53,9 @@ class Figures(NamedTuple):
 
     @property
     def data_bytes_per_s(self) -> float | None:
-        """All bytes without the prepared ones."""
-        whole = self.all_bytes_per_s
-        return None if whole is None else max(0, whole - self.prepared_bytes_per_s)
+        """The bytes written to all files, without the zeros that preallocate segments."""
+        total = self.all_bytes_per_s
+        return None if total is None else max(0, total - self.prepared_bytes_per_s)
 
     @property
     def measured_at(self) -> str:
@@ -64,9 +64,10 @@ class Figures(NamedTuple):
 
 
 def figures_of(frame: ClusterFrame) -> Figures:
-    """Add up the nodes that run and answer. The writes that a lost leader has acknowledged count too.
+    """Return the cluster's metrics, summed over the nodes that run and answer.
 
-    A sum to which a late node may contribute is unknown.
+    The writes that a lost leader has acknowledged count too. A sum is unknown if a node with a late
+    status may contribute to it.
     """
     figures = _reported_figures(frame)
     if not (late := frame.late()):
@@ -80,44 +81,17 @@ def figures_of(frame: ClusterFrame) -> Figures:
     return figures
 
 
-def _acknowledges(part: NodeFrame) -> bool:
+def _acknowledges(node_frame: NodeFrame) -> bool:
     """Tell whether a node took writes, or could take them, when it last reported."""
-    leads = part.snapshot and any(group.role == "leader" for group in part.snapshot.groups)
-    return bool(leads or (part.rates and part.rates.writes_per_s))
+    leads = node_frame.snapshot and any(
+        group.role == "leader" for group in node_frame.snapshot.groups
+    )
+    return bool(leads or (node_frame.rates and node_frame.rates.writes_per_s))
 
 
 def _reported_figures(frame: ClusterFrame) -> Figures:
-    parts = [part for part in frame.nodes if part.fresh]
-    rates = [part.rates for part in parts if part.rates]
-    answered = [*rates, *(part.parting_rates for part in frame.nodes if part.parting_rates)]
-    if any(part.rates is None and _acknowledges(part) for part in parts):
-        answered = []  # the followers' zeros say nothing
-    logs = [p.rates for p in parts if p.rates and p.knows("wal") and not lacks_wal(p, frame.kind)]
-    timed = [
-        writes
-        for part in parts
-        if part.rates and part.rates.writes_per_s and part.snapshot
-        if (writes := part.snapshot.writes) and writes.p50_ns
-    ]
-    figures = Figures(
-        writes_per_s=_sum(rate.writes_per_s for rate in answered),
-        p50_ms=max((writes.p50_ns / 1e6 for writes in timed), default=None),
-        p99_ms=max((writes.p99_ns / 1e6 for writes in timed), default=None),
-        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in answered),
-        wal_bytes_per_s=_sum(rate.log_bytes_per_s for rate in logs),
-        all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
-        **reads_of(frame)._asdict(),
-        machine=frame.machine,
-        prepared_bytes_per_s=sum(rate.prepared_bytes_per_s for rate in rates),
-        engine_mb=_engine_mb(frame),
-        of_records=frame.knobs is not None and frame.knobs.load and frame.knobs.writes_records,
-    )
-    if figures.all_bytes_per_s is not None and (frame.knobs is None or frame.knobs.is_durable):
-        # A log counts a batch after its sync, and the kernel before it. The whole must not trail its part.
-        whole = max(
-            figures.all_bytes_per_s, (figures.wal_bytes_per_s or 0) + figures.prepared_bytes_per_s
-        )
-        figures = figures._replace(all_bytes_per_s=whole)
+    """Return the cluster's metrics from the nodes with a fresh status, completed by the cluster's own load."""
+    figures = _figures_of_nodes(frame)
     load = frame.load
     if load is None or frame.knobs is None or not frame.knobs.load:
         return figures
@@ -130,21 +104,72 @@ def _reported_figures(frame: ClusterFrame) -> Figures:
     return figures._replace(p50_ms=load.p50_ms, p99_ms=load.p99_ms, at_client=True)
 
 
+def _figures_of_nodes(frame: ClusterFrame) -> Figures:
+    """Add up the rates of the nodes with a fresh status. The latencies are those of the slowest leader."""
+    fresh_nodes = [node_frame for node_frame in frame.nodes if node_frame.fresh]
+    rates = []
+    log_rates = []
+    latencies = []
+    for node_frame in fresh_nodes:
+        if node_frame.rates is None:
+            continue
+        rates.append(node_frame.rates)
+        if node_frame.knows("wal") and not lacks_wal(node_frame, frame.kind):
+            log_rates.append(node_frame.rates)
+        writes = node_frame.snapshot.writes if node_frame.snapshot else None
+        if node_frame.rates.writes_per_s and writes and writes.p50_ns:
+            latencies.append(writes)
+    write_rates = rates + [
+        node_frame.parting_rates for node_frame in frame.nodes if node_frame.parting_rates
+    ]
+    if any(node_frame.rates is None and _acknowledges(node_frame) for node_frame in fresh_nodes):
+        write_rates = []  # without the leader's rate, the followers' zeros say nothing
+    wal_bytes_per_s = _sum(rate.log_bytes_per_s for rate in log_rates)
+    all_bytes_per_s = _sum(rate.file_bytes_per_s for rate in rates)
+    prepared_bytes_per_s = sum(rate.prepared_bytes_per_s for rate in rates)
+    knobs = frame.knobs
+    if all_bytes_per_s is not None and (knobs is None or knobs.is_durable):
+        # A log counts a batch after its sync, and the kernel before it. The total must not be below its parts.
+        all_bytes_per_s = max(all_bytes_per_s, (wal_bytes_per_s or 0) + prepared_bytes_per_s)
+    return Figures(
+        writes_per_s=_sum(rate.writes_per_s for rate in write_rates),
+        p50_ms=max((writes.p50_ns / 1e6 for writes in latencies), default=None),
+        p99_ms=max((writes.p99_ns / 1e6 for writes in latencies), default=None),
+        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in write_rates),
+        wal_bytes_per_s=wal_bytes_per_s,
+        all_bytes_per_s=all_bytes_per_s,
+        **reads_of(frame)._asdict(),
+        machine=frame.machine,
+        prepared_bytes_per_s=prepared_bytes_per_s,
+        engine_mb=_engine_mb(frame),
+        of_records=knobs is not None and knobs.load and knobs.writes_records,
+    )
+
+
 def _engine_mb(frame: ClusterFrame) -> float | None:
-    sizes = [part.snapshot.map.file_bytes for part in frame.nodes if part.fresh and part.snapshot]
+    """Return the disk space of all engines in MB; None if a node does not know its size."""
+    sizes = [
+        node_frame.snapshot.map.file_bytes
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot
+    ]
     return sum(sizes) / 1e6 if sizes and min(sizes) >= 0 else None
 
 
 def entries_per_fsync(frame: ClusterFrame) -> float | None:
     """Return how many entries share an fsync on the leader; None if it does not sync, or the load writes records."""
     leader = frame.leader()
-    rates = frame.node(leader).rates if leader and frame.node(leader).fresh else None
-    return rates.shown_entries_per_fsync if rates and not figures_of(frame).of_records else None
+    if not leader:
+        return None
+    leader_frame = frame.node(leader)
+    if not leader_frame.fresh or leader_frame.rates is None or figures_of(frame).of_records:
+        return None
+    return leader_frame.rates.shown_entries_per_fsync
 
 
-def log_bytes_per_s(part: NodeFrame) -> float | None:
+def log_bytes_per_s(node_frame: NodeFrame) -> float | None:
     """Return what a node writes to Raft's log and to distributed logs; None if it does not report."""
-    rates = part.rates if part.fresh else None
+    rates = node_frame.rates if node_frame.fresh else None
     return None if rates is None else rates.log_bytes_per_s
 
 
@@ -171,7 +196,11 @@ def megabytes(bytes_per_s: float | None) -> str:
     value = bytes_per_s / 1e6
     if value < 0.001:
         return "<0.001" if value else "0"
-    return f"{value:,.{3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0}f}"
+    if value < 0.01:
+        return f"{value:.3f}"
+    if value < 1:
+        return f"{value:.2f}"
+    return f"{value:,.1f}" if value < 1000 else f"{value:,.0f}"
 
 
 def rate_text(bytes_per_s: float | None) -> str:
@@ -179,12 +208,16 @@ def rate_text(bytes_per_s: float | None) -> str:
     if not bytes_per_s or bytes_per_s >= SLOW_RATE:
         return f"{megabytes(bytes_per_s)} MB/s"
     value = bytes_per_s / 1000
-    return "<0.1 kB/s" if value < 0.1 else f"{value:.{1 if value < 9.95 else 0}f} kB/s"
+    if value < 0.1:
+        return "<0.1 kB/s"
+    return f"{value:.1f} kB/s" if value < 9.95 else f"{value:.0f} kB/s"
 
 
 def short_number(value: float | None) -> str:
     """Format a latency or a factor, with one decimal below 100."""
-    return UNKNOWN if value is None else f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
+    if value is None:
+        return UNKNOWN
+    return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
 
 
 def new_values(change: str) -> str:
@@ -194,71 +227,75 @@ def new_values(change: str) -> str:
 
 def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status` about current writes, and about the disks of dead nodes."""
-    # the load has a line of its own
     lines = []
-    now = figures_of(replace(frame, load=None))
-    if now.writes_per_s:
+    figures = figures_of(replace(frame, load=None))  # the load has a line of its own
+    if figures.writes_per_s:
         lines.append(
-            f"all clients: {now.writes_per_s:,.0f} writes/s; at the leader,"
-            f" median {short_number(now.p50_ms)} ms, p99 {short_number(now.p99_ms)} ms"
+            f"all clients: {figures.writes_per_s:,.0f} writes/s; at the leader,"
+            f" median {short_number(figures.p50_ms)} ms, p99 {short_number(figures.p99_ms)} ms"
         )
-        lines.append(
-            f"written: payload {rate_text(now.user_bytes_per_s)}, WALs {rate_text(now.wal_bytes_per_s)},"
-            f" all files {rate_text(now.all_bytes_per_s)}"
-            + (
-                f" ({rate_text(zeros)} of it preallocates WAL files)"
-                if (zeros := now.prepared_bytes_per_s)
-                else ""
-            )
+        written = (
+            f"written: payload {rate_text(figures.user_bytes_per_s)},"
+            f" WALs {rate_text(figures.wal_bytes_per_s)},"
+            f" all files {rate_text(figures.all_bytes_per_s)}"
         )
+        if figures.prepared_bytes_per_s:
+            written += f" ({rate_text(figures.prepared_bytes_per_s)} of it preallocates WAL files)"
+        lines.append(written)
         if frame.write_time is not None:
             lines.append(str(frame.write_time))
             if frame.emulation is None:  # otherwise `limit_phrases` gives the one diagnosis
                 lines.append(f"bottleneck: {frame.write_time.verdict}")
     lines += read_lines(frame)
-    lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
+    lines += [
+        disk_line(frame, node_frame)
+        for node_frame in listed(frame)
+        if node_frame.fresh and node_frame.disk
+    ]
     if frame.kind.reports_log:
-        for part in frame.nodes:
-            if not part.process.state.alive and (state := part.last_group(group)):
+        for node_frame in frame.nodes:
+            if not node_frame.process.state.alive and (state := node_frame.last_group(group)):
                 lines.append(
-                    f"{frame.names(part.node)} last reported on disk:"
+                    f"{frame.names(node_frame.node)} last reported on disk:"
                     f" term {state.term}, entries up to {state.durable:,}"
                 )
     return lines
 
 
-def with_awaited(frame: ClusterFrame, way: CatchUp) -> CatchUp:
-    """Rename the phase "waiting for a leader" for display, once every group has one.
+def with_awaited(frame: ClusterFrame, catch_up: CatchUp) -> CatchUp:
+    """Return a catch-up with a more exact name for the phase "waiting for a leader", once every group has one.
 
-    A node stays in that phase until it has heard the leader, and the leader has committed an entry of its own term.
+    A node stays in that phase until it has heard the leader, and the leader has committed an entry
+    of its own term.
     """
-    if way.phase != WAITING:
-        return way
+    if catch_up.phase != WAITING:
+        return catch_up
     phase = "waiting for a commit"
     for group in range(frame.groups):
         leader = frame.leader(group)
-        state = frame.node(way.node).group(group)
+        state = frame.node(catch_up.node).group(group)
         if leader is None or state is None:
-            return way
+            return catch_up
         if state.leader != leader:
             phase = f"no contact with {frame.names(leader)}"
-    return replace(way, phase=phase)
+    return replace(catch_up, phase=phase)
 
 
 def return_lines(frame: ClusterFrame) -> list[str]:
-    """Return the lines of `status` about the returns that are under way, or have ended in the last minute."""
+    """Return the lines of `status` about the catch-ups that are under way, or have ended in the last minute."""
     lines = []
-    for way in filter(None, (part.way_back for part in frame.nodes)):
-        if not way.is_over or frame.unix_ms - way.began_unix_ms < 1000 * (way.seconds + 60):
-            outcome = outcome_text(with_awaited(frame, way))
-            lines += [f"{frame.names(way.node)} {outcome}", f"  {phases_text(way)}"]
+    for catch_up in filter(None, (node_frame.way_back for node_frame in frame.nodes)):
+        age_ms = frame.unix_ms - catch_up.began_unix_ms
+        if not catch_up.is_over or age_ms < 1000 * (catch_up.seconds + 60):
+            outcome = outcome_text(with_awaited(frame, catch_up))
+            lines += [f"{frame.names(catch_up.node)} {outcome}", f"  {phases_text(catch_up)}"]
     return lines
 
 
-def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
-    """Say what a watched node does with its disk, and what a power cut would lose now."""
-    disk = part.disk
-    rates = part.rates.disk if part.rates else None
+def disk_line(frame: ClusterFrame, node_frame: NodeFrame) -> str:
+    """Say what a node whose files are traced does with its disk, and what a power cut would lose now."""
+    disk = node_frame.disk
+    rates = node_frame.rates.disk if node_frame.rates else None
     assert disk is not None
     work = "no fsync now"
     if rates is not None and rates.bytes_per_fsync is not None:
@@ -272,9 +309,10 @@ def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
     if disk.doubt:
         risk = f"a power cut would prove nothing: {disk.doubt}"
     written = rate_text(rates.bytes_per_s if rates else None)
-    return f"{frame.names(part.node)} disk: {work}, {written}; {risk}"
+    return f"{frame.names(node_frame.node)} disk: {work}, {written}; {risk}"
 
 
 def _sum(values: Iterable[float | None]) -> float | None:
+    """Add up the known values; None if there is none."""
     known = [value for value in values if value is not None]
     return sum(known) if known else None

@@ -1,7 +1,7 @@
 """`ClusterFrame`: the state of a whole cluster at one moment, for every reader.
 
-A supervisor merges what nodes say of themselves (protocol truth: `NodeSnapshot`) with what the
-kernel says of them (process truth) into an immutable frame. Dashboard, `status`, recorder, JSON
+A supervisor merges what nodes say of themselves (their status: `NodeSnapshot`) with what the
+kernel says of their processes into an immutable frame. Dashboard, `status`, recorder, JSON
 and checkers consume frames and nothing else. What is not known is None, never an invented 0: a
 dead node has no snapshot, a node that has not answered lately has an old one and its age.
 
@@ -61,7 +61,12 @@ class FrameError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ClusterFrame:
-    """A whole cluster at one moment. `sequence` grows by one per frame of a supervisor."""
+    """A whole cluster at one moment. `sequence` grows by one per frame of a supervisor.
+
+    A node's status is *fresh* if it is recent, and *overdue* if the node runs but its status is
+    old. A system of real servers may consist of several `parts`, such as an application and its
+    etcd, each with its own leader. A *sharded* part has several leaders at once.
+    """
 
     sequence: int
     unix_ms: int
@@ -123,40 +128,50 @@ class ClusterFrame:
         return NodeNames(len(self.nodes) if self.kind.counts_from_zero else 0)
 
     def node(self, node: int) -> NodeFrame:
-        """Return one node's part; KeyError if there is no such node."""
-        for part in self.nodes:
-            if part.node == node:
-                return part
+        """Return the frame of one node; KeyError if there is no such node."""
+        for node_frame in self.nodes:
+            if node_frame.node == node:
+                return node_frame
         raise KeyError(node)
 
     def of_part(self, part: Part) -> ClusterFrame:
         """Return the frame with only the nodes of one of its `parts`."""
-        own = tuple(one for one in self.nodes if one.node in part.nodes)
-        return replace(self, nodes=own, parts=(part,))
+        nodes = tuple(node_frame for node_frame in self.nodes if node_frame.node in part.nodes)
+        return replace(self, nodes=nodes, parts=(part,))
 
     def by_part(self) -> tuple[ClusterFrame, ...]:
         """Return a frame for each of its `parts`; without parts, only this one."""
-        return tuple(map(self.of_part, self.parts)) if self.parts[1:] else (self,)
+        return tuple(map(self.of_part, self.parts)) if len(self.parts) > 1 else (self,)
 
     def around(self, node: int) -> ClusterFrame:
         """Return the frame of a node's own part; without parts, this one."""
-        own = (self.of_part(part) for part in self.parts if node in part.nodes)
-        return next(own, self) if self.parts[1:] else self
+        if len(self.parts) > 1:
+            for part in self.parts:
+                if node in part.nodes:
+                    return self.of_part(part)
+        return self
 
     def serving(self) -> ClusterFrame:
         """Return the frame of the part that serves clients; without parts, this one."""
-        own = (self.of_part(part) for part in self.parts if part.serves_clients)
-        return next(own) if self.parts[1:] else self
+        if len(self.parts) <= 1:
+            return self
+        return self.of_part(next(part for part in self.parts if part.serves_clients))
 
     def claimants(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes with a fresh status that claim to lead, rightly or not."""
-        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        states = (
+            (node_frame.node, node_frame.group(group))
+            for node_frame in self.nodes
+            if node_frame.fresh
+        )
         return tuple(node for node, state in states if state and state.role == "leader")
 
     def leaders(self, group: int = 0) -> tuple[int, ...]:
         """Return the leader of each part, and all leaders of a sharded one."""
-        if self.parts[1:]:
-            return tuple(node for own in self.by_part() for node in own.leaders(group))
+        if len(self.parts) > 1:
+            return tuple(
+                node for part_frame in self.by_part() for node in part_frame.leaders(group)
+            )
         if self._is_sharded:
             return self.claimants(group)
         return () if (leader := self.leader(group)) is None else (leader,)
@@ -175,43 +190,65 @@ class ClusterFrame:
         A frozen or cut-off leader of an older term may still claim to lead. It does not count.
         A leader whose status is late counts while a node with a fresh status follows it and hears it.
         """
-        claims = [
-            (state.term, part.server.leads_since_ns if part.server else 0, part.node)
-            for part in self.serving().nodes
-            if (state := part.group(group)) is not None and state.role == "leader"
-            if part.fresh or (part.is_overdue and self._is_followed(part.node, state))
-        ]
-        return max(claims)[-1] if claims else None
+        claims = []
+        for node_frame in self.serving().nodes:
+            state = node_frame.group(group)
+            if state is None or state.role != "leader":
+                continue
+            if node_frame.fresh or (
+                node_frame.is_overdue and self._is_followed(node_frame.node, state)
+            ):
+                leads_since_ns = node_frame.server.leads_since_ns if node_frame.server else 0
+                claims.append((state.term, leads_since_ns, node_frame.node))
+        if not claims:
+            return None
+        _term, _since_ns, node = max(claims)
+        return node
 
-    def _is_followed(self, node: int, leading: GroupSnapshot) -> bool:
-        states = (part.group(leading.group) for part in self.nodes if part.has_heard(node))
-        return any(x and (x.leader, x.term) == (node, leading.term) for x in states)
+    def _is_followed(self, node: int, leader_state: GroupSnapshot) -> bool:
+        """Tell whether some node has lately heard this leader, and follows it in its term."""
+        states = (
+            node_frame.group(leader_state.group)
+            for node_frame in self.nodes
+            if node_frame.has_heard(node)
+        )
+        return any(
+            state and (state.leader, state.term) == (node, leader_state.term) for state in states
+        )
 
-    def _is_at_work(self, part: NodeFrame) -> bool:
+    def _is_at_work(self, node_frame: NodeFrame) -> bool:
         """Tell whether a node's own status, or that of another node, proves that it works."""
-        return part.fresh or (part.is_overdue and any(x.has_heard(part.node) for x in self.nodes))
+        if node_frame.fresh:
+            return True
+        return node_frame.is_overdue and any(peer.has_heard(node_frame.node) for peer in self.nodes)
 
     def late(self, group: int = 0) -> tuple[int, ...]:
         """Return the running nodes whose status is overdue, without evidence that they have stopped working.
 
-        A leader or a candidate asks all nodes. If it reports and has links to a node that nobody hears, that node is
-        silent, and not late. So is one that nobody hears for too long, because all nodes may hang.
+        A node that a peer has heard lately is late. A node that nobody hears is silent instead, in
+        two cases: a leader or candidate can reach it, and so would have got an answer; or its
+        status is so old that all nodes may hang.
         """
-        if not (overdue := [part for part in self.nodes if part.is_overdue]):
+        overdue = [node_frame for node_frame in self.nodes if node_frame.is_overdue]
+        if not overdue:
             return ()
-        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
-        askers = [node for node, state in states if state and state.role != "follower"]
-        nodes = tuple(part.node for part in self.nodes)
+        nodes = tuple(node_frame.node for node_frame in self.nodes)
         cut = self.cut_links()
-        asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
+        contacted: set[int] = set()
+        for node_frame in self.nodes:
+            state = node_frame.group(group) if node_frame.fresh else None
+            if state and state.role != "follower":
+                contacted.update(_linked(node_frame.node, nodes, cut))
         limit_ms = self._late_ms_max()
         return tuple(
-            x.node
-            for x in overdue
-            if self._is_at_work(x) or (x.node not in asked and (x.snapshot_age_ms or 0) <= limit_ms)
+            node_frame.node
+            for node_frame in overdue
+            if self._is_at_work(node_frame)
+            or (node_frame.node not in contacted and (node_frame.snapshot_age_ms or 0) <= limit_ms)
         )
 
     def _late_ms_max(self) -> float:
+        """Return the age up to which an overdue status counts as late, by what the cluster's own load sees."""
         if self.load is None or not self.load.writers:  # it is off, or has not reported lately
             return LATE_MS_MAX
         return inf if self.load.writes_per_s or self.load.reads_per_s else UNANSWERED_MS_MAX
@@ -220,12 +257,16 @@ class ClusterFrame:
         """Tell whether no `leader` is known, but a `late` node may lead a quorum."""
         if not (late := self.late(group)) or self.leader(group) is not None:
             return False
-        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
-        led = (node for node, state in states if state and state.leader in late)
-        return self._margin(group, (*late, *led)) >= 0
+        states = (
+            (node_frame.node, node_frame.group(group))
+            for node_frame in self.nodes
+            if node_frame.fresh
+        )
+        their_followers = (node for node, state in states if state and state.leader in late)
+        return self._margin(group, (*late, *their_followers)) >= 0
 
     def lacks_quorum(self, group: int = 0) -> bool:
-        """Tell whether too few nodes are `present`, even if all `late` ones that nobody hears are at work."""
+        """Tell whether too few nodes are `present`, even if every node with a `late` status turns out to work."""
         unknown = {node for node in self.late(group) if not self._is_at_work(self.node(node))}
         possible = len(self.present(group)) + len(unknown.intersection(self.deciding(group)))
         return possible < self.quorum(group)
@@ -235,25 +276,39 @@ class ClusterFrame:
 
         A process counts only after the leader has heard it once.
         """
-        if self.parts[1:]:
-            return tuple(node for own in self.by_part() for node in own.following(group))
+        if len(self.parts) > 1:
+            return tuple(
+                node for part_frame in self.by_part() for node in part_frame.following(group)
+            )
         leader = self.leader(group)
         if leader is None:
             return ()
         if self._is_sharded:  # nobody tells which leader a node follows
-            return tuple(part.node for part in self.nodes if part.fresh and part.group(group))
-        lead = self.node(leader)
-        leading = lead.group(group)
-        assert leading is not None
-        return tuple(
-            part.node
-            for part in self.nodes
-            if part.fresh
-            and (state := part.group(group)) is not None
-            and (state.leader == leader or not (part.knows("leader") or state.role == "leader"))
-            and (state.term == leading.term or not (part.knows("term") and lead.knows("term")))
-            and _has_heard(lead, part)
-        )
+            return tuple(
+                node_frame.node
+                for node_frame in self.nodes
+                if node_frame.fresh and node_frame.group(group)
+            )
+        leader_frame = self.node(leader)
+        leader_state = leader_frame.group(group)
+        assert leader_state is not None
+        followers = []
+        for node_frame in self.nodes:
+            state = node_frame.group(group) if node_frame.fresh else None
+            if state is None:
+                continue
+            # A real server may not report its leader or its term. Then that is not compared.
+            if state.leader != leader and (node_frame.knows("leader") or state.role == "leader"):
+                continue
+            if (
+                state.term != leader_state.term
+                and node_frame.knows("term")
+                and leader_frame.knows("term")
+            ):
+                continue
+            if _has_heard(leader_frame, node_frame):
+                followers.append(node_frame.node)
+        return tuple(followers)
 
     def present(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that can take part in a decision now: they run, answer, and are not cut off.
@@ -277,32 +332,42 @@ class ClusterFrame:
         nothing. A node has failed if its process does not run, if cut links separate it from the quorum, or if
         the leader of group 0 does not hear it: for `SILENT_MS` under a fault, and otherwise for 9 s.
         """
-        last = self.as_last_reported()
-        running = tuple(part.node for part in last.nodes if part.fresh)
-        if (leader := last.leader()) is None:
-            return last._connected(0, running, running)
-        lead = last.node(leader)
-        struck = {node for fault in self.faults for node in fault.nodes}
+        reported = self.as_last_reported()
+        running = tuple(node_frame.node for node_frame in reported.nodes if node_frame.fresh)
+        if (leader := reported.leader()) is None:
+            return reported._connected(0, running, running)
+        leader_frame = reported.node(leader)
+        under_fault = {node for fault in self.faults for node in fault.nodes}
         unheard = {
             node
             for node in running
-            if lead.misses(node)
-            and (node in struck or leader in struck or (lead.silence_ms(node) or 0) > LOST_MS)
+            if leader_frame.misses(node)
+            and (
+                node in under_fault
+                or leader in under_fault
+                or (leader_frame.silence_ms(node) or 0) > LOST_MS
+            )
         }
-        unheard -= {node for node in last.reachable() if self.node(node).fresh}
-        return last._connected(0, tuple(x for x in running if x not in unheard), running)
+        unheard -= {node for node in reported.reachable() if self.node(node).fresh}
+        return reported._connected(
+            0, tuple(node_frame for node_frame in running if node_frame not in unheard), running
+        )
 
     def able_brokers(self) -> tuple[int, ...]:
         """Return the brokers of Kafka that may have roles."""
         return self.brokers.registered if self.brokers else ()
 
     def late_brokers(self) -> tuple[int, ...]:
-        """Return the nodes that have a process, but no session of a broker that it renews."""
+        """Return the nodes that have a process, but do not renew a session as a Kafka broker."""
         if self.brokers is None:
             return ()
         serving = set(self.brokers.registered) - set(self.brokers.silent)
         serving.update(self.learners())  # they need no session
-        return tuple(x.node for x in self.nodes if x.process.state.alive and x.node not in serving)
+        return tuple(
+            node_frame.node
+            for node_frame in self.nodes
+            if node_frame.process.state.alive and node_frame.node not in serving
+        )
 
     def connected(self, group: int = 0, without: int | None = None) -> tuple[int, ...]:
         """Return the reachable nodes that have links to the leader and back, whether they vote or not.
@@ -310,25 +375,33 @@ class ClusterFrame:
         If cut links leave the leader no quorum, or there is none, the best connected voter takes its
         place: that one can be elected. With `without`, answer as if that node were dead.
         """
-        if self.parts[1:]:
+        if len(self.parts) > 1:
             return self.serving().connected(group, without)
         reachable = tuple(node for node in self.reachable(group) if node != without)
         fresh = tuple(
-            part.node for part in self.nodes if self._is_at_work(part) and part.node != without
+            node_frame.node
+            for node_frame in self.nodes
+            if self._is_at_work(node_frame) and node_frame.node != without
         )
         return self._connected(group, reachable, fresh)
 
     def _connected(
         self, group: int, reachable: tuple[int, ...], fresh: tuple[int, ...]
     ) -> tuple[int, ...]:
-        if not (cut := self.cut_links()) or self._is_sharded:
+        """Return the nodes that can work together across the cut links.
+
+        These are the `reachable` nodes with links to the leader, if they are a quorum. Otherwise
+        each other voter is tried as the leader of the `fresh` nodes, and the best set wins.
+        """
+        cut = self.cut_links()
+        if not cut or self._is_sharded:
             return reachable
         leader = self.leader(group)
-        led = _linked(leader, reachable, cut)
-        if self._margin(group, led) >= 0:
-            return led
-        others = (_linked(node, fresh, cut) for node in self.voters(group) if node != leader)
-        return max((led, *others), key=lambda nodes: self._margin(group, nodes))
+        with_leader = _linked(leader, reachable, cut)
+        if self._margin(group, with_leader) >= 0:
+            return with_leader
+        with_others = (_linked(node, fresh, cut) for node in self.voters(group) if node != leader)
+        return max((with_leader, *with_others), key=lambda nodes: self._margin(group, nodes))
 
     def is_leader_cut_off(self, group: int = 0) -> bool:
         """Tell whether cut links keep the leader from a quorum. It commits nothing, and will step down."""
@@ -344,7 +417,10 @@ class ClusterFrame:
         return len(set(nodes).intersection(deciding)) - self._needed(len(deciding))
 
     def _needed(self, voters: int) -> int:
-        """One node is enough for a part that may have its leader elected elsewhere, such as in etcd."""
+        """Return the quorum among this many voters.
+
+        One node is enough for a part that may have its leader elected elsewhere, such as in etcd.
+        """
         is_majority = all(part.needs_majority for part in self.serving().parts)
         return quorum_size(voters) if is_majority else 1
 
@@ -354,19 +430,25 @@ class ClusterFrame:
 
     def reachable(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and are heard by the leader, whether they vote or not."""
-        fresh = tuple(part.node for part in self.serving().nodes if self._is_at_work(part))
+        working = tuple(
+            node_frame.node for node_frame in self.serving().nodes if self._is_at_work(node_frame)
+        )
         leader = self.leader(group)
         if leader is None or not self.node(leader).fresh:
-            return fresh
-        lead = self.node(leader)
-        silent = {node for node in fresh if lead.misses(node)}
+            return working
+        leader_frame = self.node(leader)
+        silent = {node for node in working if leader_frame.misses(node)}
         silent -= {node for node in self.following(group) if not self.node(node).stuck}
-        return tuple(node for node in fresh if node not in silent)
+        return tuple(node for node in working if node not in silent)
 
     def voters(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that vote in a group, by the newest membership that a node reports."""
         state = None if self.parts else self._newest(group)
-        return tuple(part.node for part in self.serving().nodes) if state is None else state.voters
+        return (
+            tuple(node_frame.node for node_frame in self.serving().nodes)
+            if state is None
+            else state.voters
+        )
 
     def learners(self, group: int = 0) -> tuple[int, ...]:
         """Return the permanent learners of a group. They can be `healthy`, but count for no quorum."""
@@ -376,8 +458,9 @@ class ClusterFrame:
     def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
         """Return the voters that `present` and `quorum` count.
 
-        Joint consensus needs a majority of the old voters and one of the new. Then these are the ones
-        that can spare fewer of the nodes `among` (default: the connected ones).
+        Joint consensus needs a majority of the old voters and one of the new. Then the result is
+        the side that is closer to losing its majority, if only the nodes `among` vote (default: the
+        connected ones).
         """
         state = self._newest(group)
         if state is None or not state.outgoing:
@@ -388,7 +471,11 @@ class ClusterFrame:
 
     def _newest(self, group: int) -> GroupSnapshot | None:
         """Return the state of the node that knows the newest members."""
-        known = [state for part in self.nodes if (state := part.group(group)) and state.voters]
+        known = [
+            state
+            for node_frame in self.nodes
+            if (state := node_frame.group(group)) and state.voters
+        ]
         return max(known, key=lambda state: (state.term, state.commit, state.last), default=None)
 
     def voters_change(self, group: int = 0) -> str:
@@ -398,7 +485,7 @@ class ClusterFrame:
             return ""
         before = state.outgoing or state.voters
         after = state.incoming or state.voters
-        return " → ".join(" ".join(self.names(node) for node in part) for part in (before, after))
+        return " → ".join(" ".join(self.names(node) for node in side) for side in (before, after))
 
     def quorum(self, group: int = 0) -> int:
         """Return how many voters a decision needs."""
@@ -406,14 +493,26 @@ class ClusterFrame:
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
         """Return the ready voters and learners: they follow the leader (or lead), can store entries, and are not far behind."""
-        if self.parts[1:]:
-            return tuple(node for own in self.by_part() for node in own.healthy(group))
-        if any(part.server and not part.server.has_roles for part in self.nodes):
-            return tuple(x.node for x in self.nodes if x.fresh and x.server and x.server.ready)
-        unready = {x.node for x in self.nodes if x.server and not x.server.ready}
+        if len(self.parts) > 1:
+            return tuple(
+                node for part_frame in self.by_part() for node in part_frame.healthy(group)
+            )
+        if any(node_frame.server and not node_frame.server.has_roles for node_frame in self.nodes):
+            return tuple(
+                node_frame.node
+                for node_frame in self.nodes
+                if node_frame.fresh and node_frame.server and node_frame.server.ready
+            )
+        unready = {
+            node_frame.node
+            for node_frame in self.nodes
+            if node_frame.server and not node_frame.server.ready
+        }
         linked = set(self.connected(group)) - unready
         return tuple(
-            n for n in self.following(group) if n in linked and not self.obstacle(n, group)
+            node
+            for node in self.following(group)
+            if node in linked and not self.obstacle(node, group)
         )
 
     def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
@@ -423,21 +522,25 @@ class ClusterFrame:
     def lag(self, node: int, group: int = 0) -> LagSnapshot | None:
         """Return the time that a node needs to catch up; None if it is level with the others, or nobody knows."""
         leader = self.leader(group)
-        leading = None if leader is None else self.node(leader).group(group)
-        lags = leading.lags if leading else None
-        seen = next((lag for lag in lags or () if lag.node == node), None)
-        part = self.node(node)
-        own = part.snapshot.lag if part.fresh and part.snapshot else None
+        leader_state = None if leader is None else self.node(leader).group(group)
+        lags = leader_state.lags if leader_state else None
+        by_leader = next((lag for lag in lags or () if lag.node == node), None)
+        node_frame = self.node(node)
+        by_node = node_frame.snapshot.lag if node_frame.fresh and node_frame.snapshot else None
+        if by_node is None:
+            return by_leader
         # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
-        if own is None or (seen and not seen.can_vote and own.cause in ("apply", seen.cause)):
-            return seen
-        return own
+        if by_leader and not by_leader.can_vote and by_node.cause in ("apply", by_leader.cause):
+            return by_leader
+        return by_node
 
     def cut_stores(self, row: PartitionSnapshot) -> set[int]:
-        """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
+        """Return the storage nodes of an active partition that a fault cuts off from its sequencer, in either direction."""
+        if row.phase != "active":
+            return set()
         return {
             node
-            for fault in (self.faults if row.phase == "active" else ())
+            for fault in self.faults
             for node in row.nodes
             if fault.cuts("Parcel", row.sequencer, node)
             or fault.cuts("Parcel", node, row.sequencer)
@@ -448,33 +551,36 @@ class ClusterFrame:
 
         A new leader knows what is committed only after it has committed an entry of its own term.
         """
-        if self.parts[1:]:
-            return tuple(node for own in self.by_part() for node in own.caught_up(group))
+        if len(self.parts) > 1:
+            return tuple(
+                node for part_frame in self.by_part() for node in part_frame.caught_up(group)
+            )
         leader = self.leader(group)
         if leader is None or not self.node(leader).fresh:
             return ()
-        leading = self.node(leader).group(group)
-        assert leading is not None
-        if leading.log and leading.commit < min(leading.log[-2], leading.last):
+        leader_state = self.node(leader).group(group)
+        assert leader_state is not None
+        # `log` has pairs of a first index and a term, so this is the first index of the last term.
+        if leader_state.log and leader_state.commit < min(leader_state.log[-2], leader_state.last):
             return ()
         return tuple(
             node
             for node in self.healthy(group)
             if (state := self.node(node).group(group))
-            and state.applied >= leading.commit
+            and state.applied >= leader_state.commit
             and self.node(node).knows("commit")
         )
 
-    def late_ms(self, part: NodeFrame) -> int:
+    def late_ms(self, node_frame: NodeFrame) -> int:
         """Return how much older a node's status is than the newest one in the frame.
 
         0 if they are from the same moment. A node that is busy for a long time has an older status,
         which is not compared with the leader's.
         """
-        if not part.fresh or part.snapshot_age_ms is None:
+        if not node_frame.fresh or node_frame.snapshot_age_ms is None:
             return 0
         ages = (other.snapshot_age_ms or 0 for other in self.nodes if other.fresh)
-        late = part.snapshot_age_ms - min(ages)
+        late = node_frame.snapshot_age_ms - min(ages)
         return late if late > MOMENT_MS else 0
 
     def with_events(self, events: tuple[Event, ...]) -> ClusterFrame:
@@ -490,19 +596,19 @@ class ClusterFrame:
             return self
         active = {
             group.group
-            for part in self.nodes
-            if part.snapshot is not None
-            for group in part.snapshot.groups
+            for node_frame in self.nodes
+            if node_frame.snapshot is not None
+            for group in node_frame.snapshot.groups
             if not group.quiescent
         }
         order = sorted(range(self.groups), key=lambda group: (group != 0, group not in active))
         kept = frozenset(order[:groups_max])
-        return replace(self, nodes=tuple(_slimmed(part, kept) for part in self.nodes))
+        return replace(self, nodes=tuple(_slimmed(node_frame, kept) for node_frame in self.nodes))
 
     @property
     def has_watched_disks(self) -> bool:
         """Whether the metrics of the disks come from watching the files of a server or program."""
-        return any(part.reported and part.reported.disk for part in self.nodes)
+        return any(node_frame.reported and node_frame.reported.disk for node_frame in self.nodes)
 
     def encode(self) -> dict[str, Any]:
         """Return nested maps and lists of plain values, ready for msgpack or JSON."""
@@ -525,93 +631,117 @@ class ClusterFrame:
         if frame.knobs is None or "engine" in document["knobs"]:
             return frame
         # Before the engine was a knob, only the nodes named it.
-        named = (x.reported.map.engine for x in frame.nodes if x.reported and x.reported.map.engine)
+        named = (
+            node_frame.reported.map.engine
+            for node_frame in frame.nodes
+            if node_frame.reported and node_frame.reported.map.engine
+        )
         return replace(frame, knobs=replace(frame.knobs, engine=next(named, frame.knobs.engine)))
 
 
 def _linked(
     center: int | None, nodes: tuple[int, ...], cut: set[tuple[int, int]]
 ) -> tuple[int, ...]:
-    """Return the nodes that can exchange messages with one of them. Raft needs both directions."""
+    """Return the nodes that have links to and from `center`, as Raft needs; none if `center` is not among them."""
     if center not in nodes:
         return ()
-    return tuple(n for n in nodes if (center, n) not in cut and (n, center) not in cut)
+    return tuple(node for node in nodes if (center, node) not in cut and (node, center) not in cut)
 
 
-def _as_fresh(part: NodeFrame) -> NodeFrame:
-    is_late = (part.snapshot_age_ms or 0) > FRESH_MS
-    return replace(part, snapshot_age_ms=FRESH_MS) if is_late else part
+def _as_fresh(node_frame: NodeFrame) -> NodeFrame:
+    """Return the node with the age of its status capped, so that the status counts as fresh."""
+    is_late = (node_frame.snapshot_age_ms or 0) > FRESH_MS
+    return replace(node_frame, snapshot_age_ms=FRESH_MS) if is_late else node_frame
 
 
-def _has_heard(lead: NodeFrame, part: NodeFrame) -> bool:
+def _has_heard(leader_frame: NodeFrame, node_frame: NodeFrame) -> bool:
     """Tell whether a leader has heard a node since that node's process began. True if unknown."""
-    silence_ms = lead.silence_ms(part.node)
-    if silence_ms is None or part.snapshot is None:
+    silence_ms = leader_frame.silence_ms(node_frame.node)
+    if silence_ms is None or node_frame.snapshot is None:
         return True
-    uptime_ms = part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
-    return silence_ms + (lead.snapshot_age_ms or 0) <= uptime_ms
+    uptime_ms = node_frame.snapshot.uptime_ns / 1e6 + (node_frame.snapshot_age_ms or 0)
+    return silence_ms + (leader_frame.snapshot_age_ms or 0) <= uptime_ms
 
 
-def _slimmed(part: NodeFrame, kept: frozenset[int]) -> NodeFrame:
-    if part.snapshot is None:
-        return replace(part, last_groups=tuple(g for g in part.last_groups if g.group in kept))
-    groups = tuple(group for group in part.snapshot.groups if group.group in kept)
-    return replace(part, snapshot=replace(part.snapshot, groups=groups))
+def _slimmed(node_frame: NodeFrame, kept: frozenset[int]) -> NodeFrame:
+    """Return the node with only the groups in `kept`."""
+    if node_frame.snapshot is None:
+        return replace(
+            node_frame,
+            last_groups=tuple(state for state in node_frame.last_groups if state.group in kept),
+        )
+    groups = tuple(group for group in node_frame.snapshot.groups if group.group in kept)
+    return replace(node_frame, snapshot=replace(node_frame.snapshot, groups=groups))
 
 
 def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
-    """See `ClusterFrame.obstacle`. The frame has only the part of this node."""
-    part = frame.node(node)
-    if not part.fresh or part.snapshot is None:
+    """Return what keeps a node from voting or storing entries; None if nothing is known.
+
+    The frame has only the nodes of this node's part. The first cause that applies is the result.
+    """
+    node_frame = frame.node(node)
+    if not node_frame.fresh or node_frame.snapshot is None:
         return None
-    if part.server and part.server.is_failing:
+    if node_frame.server and node_frame.server.is_failing:
         return Obstacle.NOT_READY
     if node not in frame.voters(group) and node not in frame.learners(group):
         return Obstacle.NO_VOTE
-    if part.snapshot.wal.disk_full:
+    if node_frame.snapshot.wal.disk_full:
         return Obstacle.DISK_FULL
-    if part.snapshot.wal.stalled_ns > STALLED_NS:
+    if node_frame.snapshot.wal.stalled_ns > STALLED_NS:
         return Obstacle.DISK_STALLED
-    state = part.group(group)
+    state = node_frame.group(group)
     lag = frame.lag(node, group)
     if state is not None and state.applied < state.start:
         return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
     late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it
     if late is not None:
         return late
-    if not part.stuck:
+    if not node_frame.stuck:
         follows = state is not None and state.leader == frame.leader(group)
-        if part.snapshot.lag or (follows and lag and not lag.can_lead):
+        if node_frame.snapshot.lag or (follows and lag and not lag.can_lead):
             return Obstacle.FAR_BEHIND
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
-    leader = frame.leader(part.stuck[0])
+    leader = frame.leader(node_frame.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
     if is_unheard:
         return Obstacle.UNHEARD
     # A node confirms no entry while it gets a snapshot, but that is progress.
-    is_fetching = part.snapshot.fetch_size and not part.snapshot.snapshot_problem
+    is_fetching = node_frame.snapshot.fetch_size and not node_frame.snapshot.snapshot_problem
     return Obstacle.NEEDS_SNAPSHOT if is_fetching else Obstacle.NO_PROGRESS
 
 
 def _misses_records(frame: ClusterFrame, node: int) -> bool:
+    """Tell whether a fault keeps the records of a distributed log from this node."""
     if not any("Parcel" in fault.cut_messages for fault in frame.faults):
         return False
-    logs = (x.snapshot.dlog for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.dlog)
+    logs = (
+        node_frame.snapshot.dlog
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot and node_frame.snapshot.dlog
+    )
     return any(node in frame.cut_stores(row) for log in logs for row in log.partitions)
 
 
 def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
-    """Return the nodes that lack many entries of the leader's log. A node's own status overrules a late leader's."""
+    """Return the followers that lack many entries of the leader's log, each with its obstacle."""
     leader = frame.leader(group)
-    if leader is None or (leading := frame.node(leader).group(group)) is None:
+    leader_state = None if leader is None else frame.node(leader).group(group)
+    if leader is None or leader_state is None:
         return {}
-    newer = () if frame.node(leader).fresh else frame.nodes
-    ends = {part.node: own.last for part in newer if (own := part.group(group))}
+    reported_last: dict[int, int] = {}
+    if not frame.node(leader).fresh:  # then the followers' own statuses are newer
+        reported_last = {
+            node_frame.node: state.last
+            for node_frame in frame.nodes
+            if (state := node_frame.group(group))
+        }
     late: dict[int, Obstacle] = {}
-    for peer in leading.peers:
-        end = ends.get(peer.node, -1)
-        if peer.state == ProgressState.COMPACTED.value and end < leading.start:
+    for peer in leader_state.peers:
+        last = reported_last.get(peer.node, -1)
+        unsent = leader_state.last - max(peer.next, last)
+        if peer.state == ProgressState.COMPACTED.value and last < leader_state.start:
             late[peer.node] = Obstacle.NEEDS_SNAPSHOT
-        elif leading.lags is None and leading.last - max(peer.next, end) >= FAR_BEHIND_ENTRIES:
+        elif leader_state.lags is None and unsent >= FAR_BEHIND_ENTRIES:
             late[peer.node] = Obstacle.FAR_BEHIND
     return late

@@ -43,8 +43,10 @@ class Mistake(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        lines = ["Its last lines on stderr:", *(f"  {line}" for line in self.stderr)]
-        return "\n".join([self.text, *(lines if self.stderr else ["It wrote nothing to stderr."])])
+        if not self.stderr:
+            return f"{self.text}\nIt wrote nothing to stderr."
+        indented = (f"  {line}" for line in self.stderr)
+        return "\n".join([self.text, "Its last lines on stderr:", *indented])
 
 
 class GuestReport(msgspec.Struct, frozen=True):
@@ -70,10 +72,11 @@ class GuestReport(msgspec.Struct, frozen=True):
 
 
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
-    """Return the family and the summary of a record.
+    """Return the family and the summary for a message of a user's program.
 
-    Between nodes, a request and its reply are one family. So are all messages of clients, and those of each
-    service. A status has none, so nothing is folded across a change of role.
+    Messages of one family can be folded into one row of a diagram. A request between nodes and its
+    reply are one family. So are all messages of clients, and those of each service. A status has
+    none, so nothing is folded across a change of role.
     """
     family = kind.removesuffix("_ok") or kind
     body = _shortened(kind, fields["json"])
@@ -90,6 +93,13 @@ def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
     return family, f"{verb} {other}: {kind} {body}".rstrip()
 
 
+def _unquoted(field: re.Match[str]) -> str:
+    """Return a field's name without quotes, after the brace or comma that precedes it."""
+    separator, name = field.groups()
+    prefix = "{" if separator == "{" else ", "
+    return f"{prefix}{name}: "
+
+
 @lru_cache(maxsize=1024)  # gossip and heartbeats repeat their bodies
 def _shortened(kind: str, body: str) -> str:
     """Return a body without the quotes of its names, and without its type if that comes first or last.
@@ -98,10 +108,10 @@ def _shortened(kind: str, body: str) -> str:
     """
     if not body.isprintable():
         body = "".join(char if char.isprintable() else " " for char in body)
-    inner = _NAME.sub(lambda name: f"{'{' if name[1] == '{' else ', '}{name[2]}: ", body)[1:]
-    typed = f'type: "{kind}"'
-    if inner == f"{typed}}}":
+    inner = _NAME.sub(_unquoted, body)[1:]  # without the opening brace
+    type_field = f'type: "{kind}"'
+    if inner == f"{type_field}}}":
         return ""
-    if inner.endswith(f", {typed}}}"):
-        return "{" + inner.removesuffix(f", {typed}}}") + "}"
-    return "{" + inner.removeprefix(f"{typed}, ")
+    if inner.endswith(f", {type_field}}}"):
+        return "{" + inner.removesuffix(f", {type_field}}}") + "}"
+    return "{" + inner.removeprefix(f"{type_field}, ")

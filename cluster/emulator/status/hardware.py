@@ -25,27 +25,33 @@ _LABELS: Final = {"nic": "NIC", "round_trips": "round trips", "client_region": "
 
 
 def described(settings: object, names: NodeNames = NUMBERED) -> str:
-    """Return "disk 2MB/s,5ms, NIC 1MB/s" for anything with the five texts; empty without hardware."""
+    """Return "disk 2MB/s,5ms, NIC 1MB/s" for knobs or a spec; empty without emulated hardware."""
     texts = texts_of(settings)
     texts |= {name: with_rate_units(texts[name]) for name in ("disk", "nic") if texts[name]}
     line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts.items() if text)
+    # A program's node n0 is stored under another number.
     return re.sub(rf"(?<=[ ;]){NUMBERED(names.zero)}=", "n0=", line)
 
 
 def with_changes(texts: list[str]) -> str:
-    """Join results of `described`. A later one has only what differs, unless a setting has gone."""
-    told = texts[:1]
+    """Join successive results of `described`. A later one shows only what differs, unless a setting has gone."""
+    phrases = texts[:1]
     for old, new in pairwise(text.split(", ") for text in texts):
-        has_less = {x.partition(" ")[0] for x in old} - {x.partition(" ")[0] for x in new}
-        told.append(
-            f"only {', '.join(new)}" if has_less else ", ".join(x for x in new if x not in old)
-        )
-    return "; then ".join(told)
+        old_names = {setting.partition(" ")[0] for setting in old}
+        new_names = {setting.partition(" ")[0] for setting in new}
+        if old_names - new_names:
+            phrases.append(f"only {', '.join(new)}")
+        else:
+            phrases.append(", ".join(setting for setting in new if setting not in old))
+    return "; then ".join(phrases)
 
 
 def distances(hardware: Hardware) -> dict[tuple[str, str], str]:
     """Return the round trip of each pair of regions, as in "86 ms"."""
-    return {x: f"{hardware.round_trip_ns(*x) / MS:g} ms" for x in combinations(hardware.regions, 2)}
+    return {
+        pair: f"{hardware.round_trip_ns(*pair) / MS:g} ms"
+        for pair in combinations(hardware.regions, 2)
+    }
 
 
 def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[str]:
@@ -53,40 +59,46 @@ def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[
 
     A formula's result is left out if it contradicts `measured`, which defaults to the frame's own metrics.
     """
-    if (found := frame.emulation) is None:
+    if (emulation := frame.emulation) is None:
         return []
-    phrases = [_cause(frame, found)]
-    now = measured or figures_of(frame)
-    least_ms = found.least_write_ms if frame.knobs and frame.knobs.is_durable else None
-    client_ms = now.p50_ms if now.at_client else None
-    if least_ms and not _is_busy(found) and not exceeds(least_ms, client_ms or least_ms):
+    phrases = [_limit_text(frame, emulation)]
+    figures = measured or figures_of(frame)
+    least_ms = emulation.least_write_ms if frame.knobs and frame.knobs.is_durable else None
+    client_ms = figures.p50_ms if figures.at_client else None
+    if least_ms and not _is_busy(emulation) and not exceeds(least_ms, client_ms or least_ms):
         phrases.append(f"a write needs at least {least_ms:.4g} ms")
-    if (most := found.allowed_bytes_per_s) and not exceeds(now.user_bytes_per_s, most):
-        phrases.append(f"this hardware allows {rate_text(most)}")
+    if (allowed_rate := emulation.allowed_bytes_per_s) and not exceeds(
+        figures.user_bytes_per_s, allowed_rate
+    ):
+        phrases.append(f"this hardware allows {rate_text(allowed_rate)}")
     return phrases
 
 
-def _is_busy(found: Emulation) -> bool:
-    """Tell whether rates matter more than distances. If devices take turns on one batch, none gets full."""
-    return found.busiest is not None and found.busiest.moving >= _BUSY
+def _is_busy(emulation: Emulation) -> bool:
+    """Tell whether a device is so busy that its rate, and not distance, limits the writes.
+
+    It need not be saturated: devices that handle one batch one after the other never are.
+    """
+    return emulation.busiest is not None and emulation.busiest.moving >= _BUSY
 
 
-def _cause(frame: ClusterFrame, found: Emulation) -> str:
-    if found.host_problem:
-        return f"{HOSTS_FIGURES}: {found.host_problem}"
-    if found.full is not None:
-        return f"{_name(frame, found.full)} is saturated: {_work(frame, found.full, found.copies or 1)}"
+def _limit_text(frame: ClusterFrame, emulation: Emulation) -> str:
+    """Say what limits the writes now: the host, a device, the load's own rate, or latency."""
+    if emulation.host_problem:
+        return f"{HOSTS_FIGURES}: {emulation.host_problem}"
+    if emulation.full is not None:
+        return f"{_device_name(frame, emulation.full)} is saturated: {_saturation_text(frame, emulation.full, emulation.copies or 1)}"
     knobs = frame.knobs
     load = frame.load if knobs and knobs.load else None
     if reaches_rate(frame):
         return "the load's rate is the limit"
-    busiest = found.busiest
+    busiest = emulation.busiest
     if busiest and busiest.busy >= FULL and busiest.syncing > busiest.moving:
-        return f"{_name(frame, busiest)} syncs without a pause"
+        return f"{_device_name(frame, busiest)} syncs without a pause"
     if frame.machine and frame.machine.warning:
         return frame.machine.warning
     if busiest and busiest.busy >= _BUSY:
-        return f"{_name(frame, busiest)} is the busiest device: {100 * busiest.busy:.0f} %"
+        return f"{_device_name(frame, busiest)} is the busiest device: {100 * busiest.busy:.0f} %"
     if load and load.is_overloaded:
         return "the writes arrive faster than they are answered"
     if load and load.writes_per_s:
@@ -96,16 +108,19 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
     )
 
 
-def _name(frame: ClusterFrame, use: DeviceLoad) -> str:
+def _device_name(frame: ClusterFrame, use: DeviceLoad) -> str:
     return f"{frame.names(use.node)}'s {'disk' if use.device == 'disk' else 'NIC'}"
 
 
-def _work(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
-    """Say what fills a device."""
+def _saturation_text(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
+    """Say what saturates a device: its bytes per second, or a disk's operations per second.
+
+    `copies` is how often each write passes a NIC.
+    """
     if use.device != "disk":
-        most = capacity(frame.hardware, use.node, cast("DeviceName", use.device))
-        each = rate_text(most * use.busy / copies)
-        return f"{copies} copies of {each}" if copies > 1 else f"{each} {use.device}"
+        rate_max = capacity(frame.hardware, use.node, cast("DeviceName", use.device))
+        copy_rate = rate_text(rate_max * use.busy / copies)
+        return f"{copies} copies of {copy_rate}" if copies > 1 else f"{copy_rate} {use.device}"
     disk = frame.hardware.disk(use.node)
     if disk.iops and use.bytes_per_s < FULL * use.moving * (disk.bytes_per_s or inf):
         return f"{disk.iops:,} operations/s"
@@ -113,49 +128,53 @@ def _work(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
 
 
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
-    """Return the lines of `status`."""
+    """Return the lines of `status` about emulated devices, regions and the present limit."""
     hardware = frame.hardware
     lines = [f"emulated hardware: {described(frame.knobs, frame.names)}"]
     if hardware.placed:  # the counts of the setting no longer tell
-        places = hardware.by_region(x.node for x in frame.nodes).items()
-        lines.append(f"nodes now: {', '.join(f'{len(own)} in {x}' for x, own in places)}")
-    if trips := [f"{a}:{b} {time}" for (a, b), time in distances(hardware).items()]:
+        places = hardware.by_region(node_frame.node for node_frame in frame.nodes).items()
+        lines.append(
+            f"nodes now: {', '.join(f'{len(nodes)} in {region}' for region, nodes in places)}"
+        )
+    if trips := [
+        f"{region}:{other} {trip}" for (region, other), trip in distances(hardware).items()
+    ]:
         who = "other clients" if frame.load and frame.load.regions else "clients"
         clients = "" if "clients in" in lines[0] else f"; {who} in {hardware.client_region}"
         lines.append(f"round trips: {', '.join(trips)}{clients}")
-    if found := dangers(frame, group):
-        lines.append(outlook(found))
+    if by_region := dangers(frame, group):
+        lines.append(outlook(by_region))
     if phrases := limit_phrases(frame):
         lines.append(f"limit: {'; '.join(phrases)}")
     return lines
 
 
 def hardware_document(frame: ClusterFrame, group: int) -> dict[str, Any]:
-    """Return the same for `status --json`."""
+    """Return the nodes' devices, the regions and the present limit, for `status --json`."""
     hardware = frame.hardware
-    found = dangers(frame, group)
-    nodes = [x.node for x in frame.nodes]
+    needed_by = dangers(frame, group)
+    nodes = [node_frame.node for node_frame in frame.nodes]
     return {
         "nodes": [
             {
-                "node": x,
-                "region": hardware.region(x) or None,
-                "disk": asdict(hardware.disk(x)),
-                "nic": asdict(hardware.card(x)),
+                "node": node,
+                "region": hardware.region(node) or None,
+                "disk": asdict(hardware.disk(node)),
+                "nic": asdict(hardware.card(node)),
             }
-            for x in nodes
+            for node in nodes
         ],
         "regions": [
             {
                 "name": name,
-                "nodes": own,
-                "may_fail": not found[name] if found else None,
-                "reason": f"{found[name]} {name}" if found.get(name) else "",
+                "nodes": members,
+                "may_fail": not needed_by[name] if needed_by else None,
+                "reason": f"{needed_by[name]} {name}" if needed_by.get(name) else "",
                 "round_trips_ms": {
-                    x: hardware.round_trip_ns(name, x) / MS for x in hardware.regions
+                    region: hardware.round_trip_ns(name, region) / MS for region in hardware.regions
                 },
             }
-            for name, own in hardware.by_region(nodes).items()
+            for name, members in hardware.by_region(nodes).items()
         ],
         "client_region": hardware.client_region or None,
         "limit": "; ".join(limit_phrases(frame)),

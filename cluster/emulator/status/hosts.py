@@ -8,15 +8,15 @@ if TYPE_CHECKING:
 
 def crowded_hosts(frame: ClusterFrame) -> list[str]:
     """Return a warning for each host with several nodes, if the other hosts have no majority."""
-    names: dict[str, list[str]] = {}
     learners = frame.learners()
-    voters = [part for part in frame.nodes if part.node not in learners]
-    for part in voters:
-        if part.process.host:
-            names.setdefault(part.process.host, []).append(frame.names(part.node))
+    voters = [node_frame for node_frame in frame.nodes if node_frame.node not in learners]
+    names_by_host: dict[str, list[str]] = {}
+    for voter in voters:
+        if voter.process.host:
+            names_by_host.setdefault(voter.process.host, []).append(frame.names(voter.node))
     return [
-        f"host {host} has {len(own)} of {len(voters)} voters ({', '.join(own)}), so the cluster stops if"
-        f" it fails; add a host to Ray, then: raftdeck node replace {own[-1]}"
-        for host, own in sorted(names.items())
-        if len(own) > 1 and 2 * len(own) >= len(voters)
+        f"host {host} has {len(names)} of {len(voters)} voters ({', '.join(names)}), so the cluster stops if"
+        f" it fails; add a host to Ray, then: raftdeck node replace {names[-1]}"
+        for host, names in sorted(names_by_host.items())
+        if len(names) > 1 and 2 * len(names) >= len(voters)
     ]

@@ -19,7 +19,12 @@ IN_SYNC: Final = "in sync"
 
 
 def _reports(frame: ClusterFrame) -> dict[int, KafkaSnapshot]:
-    return {x.node: x.server.kafka for x in frame.nodes if x.server and x.server.kafka}
+    """Return each broker's last copy of the metadata, by node."""
+    return {
+        node_frame.node: node_frame.server.kafka
+        for node_frame in frame.nodes
+        if node_frame.server and node_frame.server.kafka
+    }
 
 
 def _of_kafka(frame: ClusterFrame) -> ClusterFrame:
@@ -33,12 +38,23 @@ def is_real(frame: ClusterFrame) -> bool:
 
 
 def metadata(frame: ClusterFrame) -> KafkaSnapshot | None:
-    """Return the newest copy; None unless a real broker answers."""
+    """Return the newest copy of the metadata; None unless a real broker answers.
+
+    That is the active controller's copy, or else the copy with the highest leader epochs.
+    """
     frame = _of_kafka(frame)
     reports = _reports(frame)
-    fresh = {x.node: reports[x.node] for x in frame.nodes if x.fresh and x.node in reports}
-    return fresh.get(frame.leader() or 0) or max(
-        fresh.values(), key=lambda one: sum(row.epoch + 1 for row in one.partitions), default=None
+    fresh = {
+        node_frame.node: reports[node_frame.node]
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.node in reports
+    }
+    if of_controller := fresh.get(frame.leader() or 0):
+        return of_controller
+    return max(
+        fresh.values(),
+        key=lambda report: sum(row.epoch + 1 for row in report.partitions),
+        default=None,
     )
 
 
@@ -52,7 +68,11 @@ def state_of(frame: ClusterFrame, row: KafkaPartition) -> str:
     """Describe a partition. Kafka keeps a dead broker in its roles until its session ends."""
     if not row.leader:
         return "offline"
-    if silent := [x.node for x in frame.nodes if x.node in row.in_sync and not x.fresh]:
+    if silent := [
+        node_frame.node
+        for node_frame in frame.nodes
+        if node_frame.node in row.in_sync and not node_frame.fresh
+    ]:
         return f"waits for {frame.names.join(silent)}"
     return IN_SYNC if set(row.replicas) <= set(row.in_sync) else "under-replicated"
 
@@ -71,16 +91,18 @@ def cells(frame: ClusterFrame, row: KafkaPartition) -> tuple[str, ...]:
 
 def summary(frame: ClusterFrame) -> str:
     """Name the controller and the brokers, and count the partitions that are in sync."""
-    found = metadata(frame)
+    report = metadata(frame)
     leader = _of_kafka(frame).leader()
     text = f"controller {frame.names(leader) if leader else UNKNOWN}"
-    if found is None:
+    if report is None:
         return f"{text}, no broker answers"
-    good = sum(state_of(frame, row) == IN_SYNC for row in found.partitions)
-    text += f", brokers {frame.names.join(found.brokers, ' ') or 'none'}"
-    text += f", {good} of {counted(len(found.partitions), 'partition')} in sync"
-    rest = found.total - len(found.partitions)
-    return text + (f", {rest:,} more are not read" if rest else "")
+    in_sync = sum(state_of(frame, row) == IN_SYNC for row in report.partitions)
+    text += f", brokers {frame.names.join(report.brokers, ' ') or 'none'}"
+    text += f", {in_sync} of {counted(len(report.partitions), 'partition')} in sync"
+    unread = report.total - len(report.partitions)
+    if unread:
+        text += f", {unread:,} more are not read"
+    return text
 
 
 def is_replicated(frame: ClusterFrame) -> bool:
@@ -95,7 +117,7 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
     """Return the leader of a partition. Raises LookupError."""
     if (found := metadata(frame)) is None:
         raise LookupError("no Kafka broker answers")
-    rows = {f"{x.topic}/{x.number}": x for x in found.partitions}
+    rows = {f"{row.topic}/{row.number}": row for row in found.partitions}
     name = f"{topic}/{number}"
     if name not in rows and found.total > len(rows):
         raise LookupError(f"{name} is not among the {len(rows)} partitions that raftdeck reads")
@@ -107,25 +129,28 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
 
 
 def coordinator_of(frame: ClusterFrame, name: str) -> int:
-    """Return the coordinator of a transactional id that is in use, or else of a group. Raises LookupError."""
+    """Return the coordinator of a transactional id that is in use, or else of a group. Raises LookupError.
+
+    As in Kafka, it is the leader of the partition of an internal topic to which the name hashes.
+    """
     reports = _reports(frame)
-    counts = Counter(row.topic for row in partitions(frame))
+    partition_counts = Counter(row.topic for row in partitions(frame))
 
     def leader_in(topic: str) -> int:
-        return leader_of(frame, topic, _java_hash(name) % max(1, counts[topic]))
+        return leader_of(frame, topic, _java_hash(name) % max(1, partition_counts[topic]))
 
-    if not counts[TRANSACTIONS_TOPIC]:
+    if not partition_counts[TRANSACTIONS_TOPIC]:
         return leader_in(GROUPS_TOPIC)
-    node = leader_in(TRANSACTIONS_TOPIC)
-    if any(name in x.transactional_ids for x in reports.values()) or node == leader_in(
-        GROUPS_TOPIC
-    ):
-        return node
-    if node not in reports or reports[node].has_more_ids:
+    for_transaction = leader_in(TRANSACTIONS_TOPIC)
+    if any(name in report.transactional_ids for report in reports.values()):
+        return for_transaction
+    for_group = leader_in(GROUPS_TOPIC)
+    lists_all_ids = for_transaction in reports and not reports[for_transaction].has_more_ids
+    if for_group != for_transaction and not lists_all_ids:
         raise LookupError(
-            f"{frame.names(node)} does not report whether {name!r} is a transactional id"
+            f"{frame.names(for_transaction)} does not report whether {name!r} is a transactional id"
         )
-    return leader_in(GROUPS_TOPIC)
+    return for_group
 
 
 def _java_hash(text: str) -> int:

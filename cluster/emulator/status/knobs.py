@@ -88,8 +88,10 @@ class Knobs:
         if self.sync == "naive":
             return "naive, one fsync per write"
         words = ["group commit" if self.is_durable else "no fsync"]
-        words += [f"batch {self.batch:,}"] if self.batch else []
-        words += [f"wait {self.wait_ms:g} ms"] if self.wait_ms else []
+        if self.batch:
+            words.append(f"batch {self.batch:,}")
+        if self.wait_ms:
+            words.append(f"wait {self.wait_ms:g} ms")
         return ", ".join(words)
 
 

@@ -31,28 +31,33 @@ def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
     if device == "disk":
         disk = hardware.disk(node)
         return min(disk.bytes_per_s or inf, disk.iops * OPERATION_BYTES or inf)
-    card = hardware.card(node)
-    rate = card.out_bytes_per_s if device == "sent" else card.in_bytes_per_s
+    nic = hardware.card(node)
+    rate = nic.out_bytes_per_s if device == "sent" else nic.in_bytes_per_s
     return rate * SEGMENT_BYTES / with_headers(SEGMENT_BYTES) or inf
 
 
 def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
-    """Return the limit of one Raft group on its running `nodes`: min(D, C / (n - 1)) if they are equal.
+    """Return the write throughput that one Raft group can reach on its running `nodes`.
 
-    The leader sends to all followers, but only the fastest quorum must keep up. So must its own disk, in the long run.
+    The leader sends to all followers, but only the fastest quorum must keep up. So must the
+    leader's own disk, in the long run. With n equal nodes, this is min(disk rate, NIC rate / (n -
+    1)).
     """
     own_disk = Limit(capacity(hardware, leader, "disk"), "disk")
     return min(quorum_limit(hardware, nodes, leader, quorum), own_disk)
 
 
 def quorum_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
-    """Return the limit of that group while the leader's own disk may fall behind, like that of a follower."""
+    """Return the write throughput of one Raft group, if the leader's own disk may fall behind like a follower's."""
 
     def intake(node: int) -> Limit:
-        return min(Limit(capacity(hardware, node, x), x) for x in ("disk", "received"))
+        """Return how fast a node can receive and store data."""
+        return min(
+            Limit(capacity(hardware, node, device), device) for device in ("disk", "received")
+        )
 
     limits = [
-        sorted(map(intake, nodes))[-quorum],
+        sorted(map(intake, nodes))[-quorum],  # the slowest node of the fastest quorum
         Limit(capacity(hardware, leader, "received"), "received"),
     ]
     if followers := len(nodes) - 1:
@@ -63,19 +68,26 @@ def quorum_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum
 def spread_limit(
     hardware: Hardware, nodes: Collection[int], leaders: Collection[int], copies: int
 ) -> Limit:
-    """Return the limit of groups or partitions that share the load evenly: n × D / r, if the NICs allow it."""
-    limits = [
-        Limit(sum(capacity(hardware, node, device) for node in nodes) / copies, device, copies)
-        for device in ("disk", "received")
-    ]
-    if sent := copies - any(node in nodes for node in leaders):
-        limits.append(
-            Limit(sum(capacity(hardware, x, "sent") for x in leaders) / sent, "sent", sent)
-        )
+    """Return the write throughput of groups or partitions that share the load evenly.
+
+    Each write is stored `copies` times, so the limit is the nodes' total disk or NIC rate divided
+    by that.
+    """
+    limits = []
+    for device in ("disk", "received"):
+        total_rate = sum(capacity(hardware, node, device) for node in nodes)
+        limits.append(Limit(total_rate / copies, device, copies))
+    leader_stores_a_copy = any(leader in nodes for leader in leaders)
+    sent_copies = copies - 1 if leader_stores_a_copy else copies
+    if sent_copies:
+        total_rate = sum(capacity(hardware, leader, "sent") for leader in leaders)
+        limits.append(Limit(total_rate / sent_copies, "sent", sent_copies))
     return min(limits)
 
 
 def commit_ns(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> int:
     """Return the least time of a write at its leader: the round trip to the nearest quorum, and one sync."""
-    copies = (2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns for node in nodes)
-    return sorted(copies)[quorum - 1]
+    copy_times_ns = (
+        2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns for node in nodes
+    )
+    return sorted(copy_times_ns)[quorum - 1]

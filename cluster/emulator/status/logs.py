@@ -18,10 +18,21 @@ _LOG = re.compile(r"n([0-9]{1,9}):([0-9 ]*\|?[0-9 ]*)")
 
 
 def log_text(frame: ClusterFrame, node: int) -> str:
-    """Return a node's log of group 0 in this notation, or else why it cannot be shown."""
-    state = next((part.group() for part in frame.nodes if part.node == node and part.fresh), None)
+    """Return a node's log of group 0 in the module's notation, or else why it cannot be shown.
+
+    An entry that is not durable yet stands in parentheses.
+    """
+    state = next(
+        (
+            node_frame.group()
+            for node_frame in frame.nodes
+            if node_frame.node == node and node_frame.fresh
+        ),
+        None,
+    )
     if state is None:
         return "no status"
+    # `log` has a pair for each term: the first index with that term, and the term.
     firsts = state.log[::2]
     terms = state.log[1::2]
     if state.last > ENTRIES_MAX or (state.last and firsts[:1] != (1,)):
@@ -50,7 +61,8 @@ class ExpectedLogs(Expectation):
         found = []
         for node, words in self.wanted:
             log = log_text(frame, node or frame.names.zero)
-            if words != tuple(word for word in log.split() if word != "|" or "|" in words):
+            compares_commit = "|" in words
+            if words != tuple(word for word in log.split() if word != "|" or compares_commit):
                 found.append(
                     f"{frame.names(node)} has {log}, wanted {' '.join(words) or 'no entry'}"
                 )
@@ -60,11 +72,11 @@ class ExpectedLogs(Expectation):
 def parse_logs(text: str) -> ExpectedLogs:
     """Read an expectation that begins with "logs ". Raises `UsageError`."""
     wanted = []
-    for part in text.removeprefix("logs ").split(","):
-        found = _LOG.fullmatch(part.strip())
+    for clause in text.removeprefix("logs ").split(","):
+        found = _LOG.fullmatch(clause.strip())
         if found is None:
             raise UsageError(
-                f"logs: {part.strip()!r}: write a node and the terms of its entries, with a bar after"
+                f"logs: {clause.strip()!r}: write a node and the terms of its entries, with a bar after"
                 " the last committed one, as in: logs n1: 1 | 2 4, n2: 1 2"
             )
         wanted.append((int(found[1]), tuple(found[2].replace("|", " | ").split())))

@@ -10,7 +10,6 @@ Each change of a record gets a version. A reader asks for the changes `since` th
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
-from itertools import takewhile
 from math import inf
 from typing import Any, Final
 
@@ -31,8 +30,12 @@ SKEW_US: Final = 5_000
 """How far the estimate of another host's clock may be wrong."""
 REPORT_TIMEOUT_US: Final = 2_000_000
 """After this time, the other end's note of a message is no longer expected."""
-LAST_WORDS_US: Final = 200_000
+LAST_REPORT_US: Final = 200_000
 """The last report of a process may be read this long after its end."""
+
+_RARE: Final = 0
+_ROUTINE: Final = 1
+"""The two classes of records, as indexes of `MessageLog._kept`."""
 
 Describe = Callable[[str, Mapping[str, Any]], tuple[str, str]]
 """Gives the family and the summary for a kind and its fields."""
@@ -43,7 +46,7 @@ class _Open:
     """A message whose fate is not known yet."""
 
     name: tuple[int, int, int]
-    """Sender, its life, and its number for the message."""
+    """Sender, its incarnation, and its number for the message."""
     receiver: int
     content: Hashable
     record: MessageRecord
@@ -53,7 +56,11 @@ class _Open:
 
 
 class MessageLog:
-    """The records of one cluster. Times are Unix time in microseconds."""
+    """The message records of one cluster. Times are Unix time in microseconds.
+
+    A message is *open* until its fate is known, and has *left* once its sender has given it to the
+    socket. A record with a `family`, such as a heartbeat, is *routine*; any other is *rare*.
+    """
 
     def __init__(
         self,
@@ -81,34 +88,42 @@ class MessageLog:
         self._left: defaultdict[int, dict[Hashable, list[_Open]]] = defaultdict(dict)
         """The open messages that have left, by receiver and content."""
         self._arrivals: list[tuple[int, int, Note]] = []
-        self._lives: dict[int, int] = {}
+        self._incarnations: dict[int, int] = {}
         self._ended: dict[int, tuple[int, str]] = {}
         self._started_us: dict[int, int] = {}
         """For nodes that have ended: when their next process began."""
 
     def since(self, version: int, limit: int | None = PAGE_MAX) -> tuple[list[MessageRecord], int]:
         """Return the records that changed after a version, and the version to ask for next."""
-        changes = sorted(
-            change
-            for senders in self._kept
-            for kept in senders.values()
-            for change in takewhile(lambda each: each[0] > version, reversed(kept.values()))
-        )[:limit]
+        changes: list[tuple[int, MessageRecord]] = []
+        for by_sender in self._kept:
+            for kept in by_sender.values():
+                for record_version, record in reversed(kept.values()):
+                    if record_version <= version:
+                        break
+                    changes.append((record_version, record))
+        changes = sorted(changes)[:limit]
         records = [record for _, record in changes]
-        reached = changes[-1][0] if changes else self.version
-        if version < self._forgotten[0] <= reached:
-            records.append(gap_at(self._forgotten[1], "older records are no longer in memory"))
+        reached = self.version
+        if changes:
+            reached, _ = changes[-1]
+        forgotten_version, forgotten_us = self._forgotten
+        if version < forgotten_version <= reached:
+            records.append(gap_at(forgotten_us, "older records are no longer in memory"))
         return records, reached
 
     # ---- what nodes report -------------------------------------------------------------------
 
     def take(self, node: int, report: Report, offset_ns: int = 0) -> None:
-        """Take a node's report. `offset_ns` turns its times into Unix time. `match` completes it."""
+        """Turn the notes of a node's report into records. `match` later joins the arrivals with their messages.
+
+        `offset_ns` turns the report's times into Unix time.
+        """
         until_us = (report.until_ns + offset_ns) // 1000
-        is_new = self._lives.get(node) != report.incarnation
+        is_new = self._incarnations.get(node) != report.incarnation
         if is_new and node in self._ended and until_us > self._ended[node][0]:
-            self._bury(node, *self._ended.pop(node))
-        self._lives[node] = report.incarnation
+            self._close_for_ended_node(node, *self._ended.pop(node))
+        self._incarnations[node] = report.incarnation
         for note in report.notes:
             at_us = (note.at_ns + offset_ns) // 1000
             if note.what == "received":
@@ -120,15 +135,16 @@ class MessageLog:
             elif note.what == "gap":
                 self.gap(node, at_us, f"dropped {note.number:,} of its message records")
             elif message := self._open.get((node, report.incarnation, note.number)):
-                self._move(message, at_us, note)
+                self._apply_state(message, at_us, note)
         self.reported_us[node] = until_us
 
     def gap(self, node: int, at_us: int, words: str) -> None:
-        """Record that something of a node is missing."""
+        """Record that messages of a node are missing. `words` say why."""
         self._sequence += 1
         self._add(replace(gap_at(at_us, words), sequence=self._sequence, sender=NUMBERED(node)))
 
     def _record(self, at_us: int, note: Note, sender: str, receiver: str) -> MessageRecord:
+        """Return a new record for a note, with the next sequence number."""
         self._sequence += 1
         family, summary = self._describe(note.kind, note.fields)
         record = MessageRecord(
@@ -149,17 +165,20 @@ class MessageLog:
         return self._read_rounds.marked(record)
 
     def _sent(self, name: tuple[int, int, int], at_us: int, note: Note) -> None:
-        record = self._record(at_us, note, NUMBERED(name[0]), NUMBERED(note.peer))
-        message = self._open[name] = _Open(name, note.peer, _content(name[0], note), record)
-        self._move(message, at_us, note)
+        """Open a message that a sender has noted. Beyond `KEPT_MAX` open messages, give up the oldest."""
+        sender, _incarnation, _number = name
+        record = self._record(at_us, note, NUMBERED(sender), NUMBERED(note.peer))
+        message = _Open(name, note.peer, _content_key(sender, note), record)
+        self._open[name] = message
+        self._apply_state(message, at_us, note)
         if not record.family:
             self.on_rare(message.record)
         if len(self._open) > KEPT_MAX:
             oldest = next(iter(self._open.values()))
             self._close(oldest, "unknown", at_us, "too many messages were under way")
 
-    def _move(self, message: _Open, at_us: int, note: Note) -> None:
-        """Apply the state that a sender reports."""
+    def _apply_state(self, message: _Open, at_us: int, note: Note) -> None:
+        """Update an open message with the state that its sender reports: held, delayed, left, dropped or lost."""
         record = message.record
         state = note.state
         if record.fate == "held" and state != "held":
@@ -171,10 +190,10 @@ class MessageLog:
         elif state == "left" and message.left_us is None:
             message.left_us = at_us
             self._left[message.receiver].setdefault(message.content, []).append(message)
-        named = note.why or ", ".join(filter(None, map(self._fault_text, note.faults)))
-        if note.why or (named and state != "held"):
-            message.fault = named
-        message.record = replace(record, fault=named or message.fault)
+        cause = note.why or ", ".join(filter(None, map(self._fault_text, note.faults)))
+        if note.why or (cause and state != "held"):
+            message.fault = cause
+        message.record = replace(record, fault=cause or message.fault)
         if state in ("dropped", "lost"):
             self._close(message, "lost" if state == "lost" else "dropped", at_us)
         else:
@@ -183,31 +202,34 @@ class MessageLog:
     # ---- fates -------------------------------------------------------------------------------
 
     def match(self, now_us: int) -> None:
-        """Join arrivals with their messages, as far as the senders have reported."""
+        """Join each noted arrival with its message, and close that message as delivered.
+
+        An arrival waits while its sender has not reported up to that time, but at most
+        `REPORT_TIMEOUT_US`.
+        """
         arrivals = self._arrivals
         self._arrivals = []
         for node, at_us, note in arrivals:
-            is_known = (
-                self.reported_us.get(note.peer, 0) >= at_us or now_us > at_us + REPORT_TIMEOUT_US
-            )
-            if not is_known and now_us <= at_us + LAST_WORDS_US:
+            has_sender_reported = self.reported_us.get(note.peer, 0) >= at_us
+            may_wait = not has_sender_reported and now_us <= at_us + REPORT_TIMEOUT_US
+            if may_wait and now_us <= at_us + LAST_REPORT_US:
                 self._arrivals.append((node, at_us, note))
                 continue
-            same = self._left[node].get(_content(note.peer, note), ())
-            left = [each for each in same if (each.left_us or 0) <= at_us]
-            if left:
-                self._close(left[-1], "delivered", at_us)
-            elif not is_known:
+            same_content = self._left[node].get(_content_key(note.peer, note), ())
+            sent_before = [message for message in same_content if (message.left_us or 0) <= at_us]
+            if sent_before:
+                self._close(sent_before[-1], "delivered", at_us)
+            elif may_wait:
                 self._arrivals.append((node, at_us, note))
-            elif same and (same[0].left_us or 0) <= at_us + SKEW_US:
-                self._close(same[0], "delivered", at_us)
+            elif same_content and (same_content[0].left_us or 0) <= at_us + SKEW_US:
+                self._close(same_content[0], "delivered", at_us)  # the hosts' clocks differ
             else:
                 record = self._record(at_us, note, NUMBERED(note.peer), NUMBERED(node))
                 fault = "its sending was not recorded"
                 self._add(replace(record, fate="delivered", ended_us=at_us, fault=fault))
 
     def ended(self, node: int, at_us: int, why: str) -> None:
-        """Note the end of a node's process. `expire` then gives up the messages that it had, or was sent."""
+        """Note the end of a node's process. `expire` then gives up its unsent messages, and those sent to it."""
         self._ended[node] = at_us, why
         self._started_us.pop(node, None)
 
@@ -219,38 +241,51 @@ class MessageLog:
     def expire(self, now_us: int) -> None:
         """Close the messages whose arrival nobody will report. Call `match` first."""
         for node, (at_us, why) in self._ended.items():
-            if now_us > at_us + LAST_WORDS_US:
-                self._bury(node, at_us, why)
+            if now_us > at_us + LAST_REPORT_US:
+                self._close_for_ended_node(node, at_us, why)
         for node in self._left:
             since_us = self.reported_us.get(node, 0) - 2 * REPORT_TIMEOUT_US
-            for message in self._left_for(node):
+            for message in self._in_flight_to(node):
                 if (message.left_us or 0) < since_us:
                     self._close(message, "unknown", now_us, "its arrival was not recorded")
 
     def lose(self, node: int, at_us: int, why: str) -> None:
         """Give up every message that has left for a node."""
-        for message in self._left_for(node):
+        for message in self._in_flight_to(node):
             self._close(message, "lost", at_us, why)
 
-    def _bury(self, node: int, at_us: int, why: str) -> None:
-        arrived = {_content(note.peer, note) for to, _, note in self._arrivals if to == node}
+    def _close_for_ended_node(self, node: int, at_us: int, why: str) -> None:
+        """Close the messages that an ended process had not sent yet, and those that were on their way to it."""
+        arrived = {
+            _content_key(note.peer, note)
+            for receiver, _, note in self._arrivals
+            if receiver == node
+        }
+        ended_process = (node, self._incarnations.get(node))
+        restarted_us = self._started_us.get(node, inf)
         for message in list(self._open.values()):
             if message.left_us is None:
-                is_lost = message.name[:2] == (node, self._lives.get(node))
+                is_lost = message.name[:2] == ended_process
             else:
-                is_lost = message.receiver == node and message.content not in arrived
-                is_lost &= message.left_us < self._started_us.get(node, inf)
-                is_lost &= node in self._ended or message.left_us < at_us + LAST_WORDS_US
-            if is_lost and (message.left_us or at_us) < at_us:
+                is_missing = message.receiver == node and message.content not in arrived
+                is_for_ended_process = message.left_us < restarted_us and (
+                    node in self._ended or message.left_us < at_us + LAST_REPORT_US
+                )
+                is_lost = is_missing and is_for_ended_process
+            if not is_lost:
+                continue
+            if message.left_us and message.left_us < at_us:
                 # The note of its arrival may have ended with the process.
                 self._close(message, "unknown", at_us, f"{why} before it reported an arrival")
-            elif is_lost:
+            else:
                 self._close(message, "lost", at_us, why)
 
-    def _left_for(self, node: int) -> Iterable[_Open]:
+    def _in_flight_to(self, node: int) -> Iterable[_Open]:
+        """Return the open messages that have left for a node."""
         return [message for same in self._left[node].values() for message in same]
 
     def _close(self, message: _Open, fate: Fate, at_us: int, why: str = "") -> None:
+        """Give an open message its final fate, and store its record."""
         del self._open[message.name]
         if message.left_us is not None:
             left = self._left[message.receiver]
@@ -265,25 +300,31 @@ class MessageLog:
         self._store(message.record)
 
     def _add(self, record: MessageRecord) -> None:
+        """Store a record that will not change, and announce it if it is rare."""
         self._store(record)
         if not record.family and record.kind != GAP:
             self.on_rare(record)
 
     def _store(self, record: MessageRecord) -> None:
+        """Keep a record under a new version, in place of its earlier version.
+
+        If its class is full, the sender with the most records loses its oldest one.
+        """
         self.version += 1
-        which = int(bool(record.family) and record.fate != "held")
-        counts = self._counts
-        for place, senders in enumerate(self._kept):
-            if senders[record.sender].pop(record.sequence, None):
-                counts[place] -= 1
-        senders = self._kept[which]
-        senders[record.sender][record.sequence] = self.version, record
-        if counts[which] < KEPT_MAX:
-            counts[which] += 1
+        for record_class, by_sender in enumerate(self._kept):
+            if by_sender[record.sender].pop(record.sequence, None):
+                self._counts[record_class] -= 1
+        record_class = _ROUTINE if record.family and record.fate != "held" else _RARE
+        by_sender = self._kept[record_class]
+        by_sender[record.sender][record.sequence] = self.version, record
+        if self._counts[record_class] < KEPT_MAX:
+            self._counts[record_class] += 1
         else:
-            version, oldest = max(senders.values(), key=len).popitem(last=False)[1]
+            fullest = max(by_sender.values(), key=len)
+            _sequence, (version, oldest) = fullest.popitem(last=False)
             self._forgotten = max(self._forgotten, (version, oldest.at_us))
 
 
-def _content(sender: int, note: Note) -> Hashable:
+def _content_key(sender: int, note: Note) -> Hashable:
+    """Return a key that is equal for the sender's and the receiver's note of one message."""
     return sender, note.kind, note.group, *note.fields.values()

@@ -93,9 +93,11 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     @property
     def fate_text(self) -> str:
         """The fate in words; empty if the message simply arrived."""
-        words = (["duplicate"] if self.duplicate else []) + (
-            ["delayed"] if self.delayed and not self.failed else []
-        )
+        words = []
+        if self.duplicate:
+            words.append("duplicate")
+        if self.delayed and not self.failed:
+            words.append("delayed")
         if self.fate not in ("", "delivered"):
             words.append(self.fate)
         return ": ".join(filter(None, (", ".join(words), self.fault)))
@@ -104,7 +106,8 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     def text(self) -> str:
         """One line: "n3 → n1 VoteReply term 3, refused: I voted for n2"."""
         if not self.receiver:
-            return f"{('gap: ' if self.kind == GAP else '')}{f'{self.sender} {self.words}'.strip()}"
+            line = f"{self.sender} {self.words}".strip()
+            return f"gap: {line}" if self.kind == GAP else line
         fate = f" [{self.fate_text}]" if self.fate_text else ""
         return f"{self.sender} → {self.receiver} {self.kind} {self.words}".rstrip() + fate
 
@@ -131,7 +134,11 @@ class MessageRow(msgspec.Struct, frozen=True):
     @property
     def links(self) -> tuple[tuple[str, str], ...]:
         """Each pair of sender and receiver, in the order of their first messages."""
-        return tuple(dict.fromkeys((r.sender, r.receiver) for r in self.records if r.receiver))
+        return tuple(
+            dict.fromkeys(
+                (record.sender, record.receiver) for record in self.records if record.receiver
+            )
+        )
 
     @property
     def summary(self) -> str:
@@ -141,7 +148,7 @@ class MessageRow(msgspec.Struct, frozen=True):
         counts = Counter(record.kind for record in self.records)
         took_s = round((self.records[-1].at_us - self.first.at_us) / 1e6, 1)
         took = f" in {took_s} s" if took_s else ""
-        fate = f" [{self.first.fate_text}]" if _trouble(self.first) else ""
+        fate = f" [{self.first.fate_text}]" if _fault_effect(self.first) else ""
         return ", ".join(f"{count:,} {kind}" for kind, count in counts.items()) + took + fate
 
     @property
@@ -149,7 +156,9 @@ class MessageRow(msgspec.Struct, frozen=True):
         """One line."""
         if not self.folded:
             return self.first.text
-        names = dict.fromkeys(x for r in self.records for x in (r.sender, r.receiver) if x)
+        names = dict.fromkeys(
+            name for record in self.records for name in (record.sender, record.receiver) if name
+        )
         return f"{' '.join(names)}: {self.summary}"
 
 
@@ -187,6 +196,7 @@ def as_of(records: Iterable[MessageRecord], unix_ms: int) -> list[MessageRecord]
 
 
 def _before(record: MessageRecord, end_us: int) -> MessageRecord:
+    """Return a record as it was just before `end_us`: still held or under way, if its fate came later."""
     if (record.held_until_us or 0) >= end_us:
         return replace(record, fate="held", fault="", held_until_us=None, ended_us=None)
     if (record.ended_us or 0) >= end_us:
@@ -235,6 +245,7 @@ def fold(records: Iterable[MessageRecord]) -> list[MessageRow]:
 
 
 def _folded(routine: Sequence[MessageRecord]) -> list[MessageRow]:
+    """Return the rows for routine records: one for each repetitive run, and one for every other record."""
     rows: list[MessageRow] = []
     for run in _runs(routine):
         if run[0].family == HEARTBEATS or _is_repetitive(run):
@@ -245,22 +256,26 @@ def _folded(routine: Sequence[MessageRecord]) -> list[MessageRow]:
 
 
 def _is_repetitive(run: Sequence[MessageRecord]) -> bool:
-    """Tell whether a run is too dense or too long to read, or repeats the same fault."""
-    most = RUN_MAX if run[0].failed else SLOW_RUN_MAX
+    """Tell whether a run of records is too dense or too long to read, so that it should be folded.
+
+    Each kind on each link is counted separately. A run of failed messages is folded sooner.
+    """
+    count_max = RUN_MAX if run[0].failed else SLOW_RUN_MAX
     times: dict[tuple[str, str, str], list[int]] = {}
     for record in run:
         earlier = times.setdefault((record.sender, record.receiver, record.kind), [])
         is_dense = len(earlier) >= RUN_MAX and record.at_us - earlier[-RUN_MAX] < PAUSE_US
-        if is_dense or len(earlier) >= most:
+        if is_dense or len(earlier) >= count_max:
             return True
         earlier.append(record.at_us)
     return False
 
 
 def _runs(routine: Sequence[MessageRecord]) -> Iterator[list[MessageRecord]]:
+    """Group records into runs of the same family and fault effect. A pause ends a run, except of heartbeats."""
     runs: dict[tuple[str, str], list[MessageRecord]] = {}
     for record in routine:
-        key = record.family, _trouble(record)
+        key = record.family, _fault_effect(record)
         run = runs.get(key)
         if run and record.family != HEARTBEATS and record.at_us - run[-1].at_us > PAUSE_US:
             yield runs.pop(key)
@@ -268,7 +283,7 @@ def _runs(routine: Sequence[MessageRecord]) -> Iterator[list[MessageRecord]]:
     yield from runs.values()
 
 
-def _trouble(record: MessageRecord) -> str:
+def _fault_effect(record: MessageRecord) -> str:
     """Return what a fault did to a message; empty if none touched it."""
     if record.failed:
         return f"{record.fate} {record.fault}"

@@ -50,13 +50,13 @@ def words(event: Event) -> str:
     effect = f" → {event.effect}" if event.effect else ""
     by = "" if event.cause == "system" and not event.step else f" · by {event.by}"
     text = f"{event.text}{by}{effect}"
-    return "".join(sign if sign.isprintable() else "?" for sign in text)
+    return "".join(char if char.isprintable() else "?" for char in text)
 
 
 def marks(frame: ClusterFrame, group: int = 0) -> str:
     """Return one mark per node, in the order of their names."""
     standing = standings(frame, group)
-    return " ".join(in_ascii(standing[part.node].sign) for part in listed(frame))
+    return " ".join(in_ascii(standing[node_frame.node].sign) for node_frame in listed(frame))
 
 
 def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[int, str]]:
@@ -66,53 +66,58 @@ def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[in
     because no frame shows the nodes of that time.
     """
     begin_ms = -1
-    told = 0
-    before = ""
-    waiting: list[Event] = []
+    last_sequence = 0
+    previous_roles = ""
+    pending: list[Event] = []
     frame: ClusterFrame | None = None
     for frame in frames:
         if begin_ms < 0:
             begin_ms = min([frame.unix_ms, *(event.unix_ms for event in frame.events[:1])])
-        waiting += [event for event in frame.events if event.sequence > told]
-        told = max([told, *(event.sequence for event in frame.events[-1:])])
-        explained = bool(waiting)
-        while waiting and _shows(frame, waiting[0]):
-            event = waiting.pop(0)
-            seen = bool(before) or event.unix_ms >= frame.unix_ms - SHOWN_MS
-            explained = seen
-            yield event.unix_ms, _line(event, begin_ms, frame if seen else None, group)
-        now = _roles(frame, group)
-        if now != before and not explained:
+        pending += [event for event in frame.events if event.sequence > last_sequence]
+        last_sequence = max([last_sequence, *(event.sequence for event in frame.events[-1:])])
+        has_event = bool(pending)
+        while pending and _shows(frame, pending[0]):
+            event = pending.pop(0)
+            has_marks = bool(previous_roles) or event.unix_ms >= frame.unix_ms - SHOWN_MS
+            has_event = has_marks
+            yield event.unix_ms, _line(event, begin_ms, frame if has_marks else None, group)
+        roles = _roles(frame, group)
+        if roles != previous_roles and not has_event:
             change = Event(0, frame.unix_ms, "system", "change", None, "")
             yield frame.unix_ms, _line(change, begin_ms, frame, group)
-        before = now
-    for event in waiting:
+        previous_roles = roles
+    for event in pending:
         yield event.unix_ms, _line(event, begin_ms, frame, group)
 
 
 def _shows(frame: ClusterFrame, event: Event) -> bool:
-    """Tell whether a frame shows an election already, or never will.
+    """Tell whether an event can be printed with this frame.
 
-    A frame shows the newest instant for which all nodes have sent their status. A new leader is reported
-    at once.
+    Only an election waits: its event comes at once, but a frame shows the newest instant for which
+    all nodes have sent their status. It waits until the frame shows the new leader, or never will.
     """
     if event.kind != "leader" or event.node is None or frame.unix_ms > event.unix_ms + SHOWN_MS:
         return True
     # The frame has no such node if it has left the cluster since.
-    states = [part.group(event.group or 0) for part in frame.nodes if part.node == event.node]
+    states = [
+        node_frame.group(event.group or 0)
+        for node_frame in frame.nodes
+        if node_frame.node == event.node
+    ]
     return all(state is None or state.role == "leader" for state in states)
 
 
 def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -> str:
+    """Format an event as one line, with the marks, term and commit index of `frame`, if there is one."""
     head = f"{clock_text(event.unix_ms, begin_ms):>10}  {event.topic:<11} "
     if frame is None:
         return f"{head}{UNKNOWN}  {words(event)}"
     index = highest(frame, "commit", group)
     commit = f"c{UNKNOWN}" if index is None else f"c{index:,}"
     is_lost = any(
-        has_roles(own) and own.lacks_quorum(group)
-        for own in frame.by_part()
-        if all(part.needs_majority for part in own.parts)
+        has_roles(part_frame) and part_frame.lacks_quorum(group)
+        for part_frame in frame.by_part()
+        if all(part.needs_majority for part in part_frame.parts)
     )
     quorum = "NO QUORUM  " if is_lost else ""
     return f"{head}{_roles(frame, group)} {commit:<12} {quorum}{words(event)}".rstrip()

@@ -8,10 +8,10 @@ from cluster.emulator.status.nodes import NodeFrame
 def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:
     """Return the nodes in the order of their names, so a program's n0 comes first."""
     digit = frame.names.digit
-    return tuple(sorted(frame.nodes, key=lambda part: digit(part.node)))
+    return tuple(sorted(frame.nodes, key=lambda node_frame: digit(node_frame.node)))
 
 
-def lacks_wal(part: NodeFrame, kind: NodeKind | None = None) -> bool:
+def lacks_wal(node_frame: NodeFrame, kind: NodeKind | None = None) -> bool:
     """Tell whether a node is known not to have used the service `wal`, whose log is created on demand."""
     is_on_demand = kind is None or kind.logs_on_demand
-    return is_on_demand and part.snapshot is not None and not part.snapshot.wal.segments
+    return is_on_demand and node_frame.snapshot is not None and not node_frame.snapshot.wal.segments

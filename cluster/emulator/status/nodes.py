@@ -128,14 +128,16 @@ class NodeFrame:
     packets: PacketRates | None = field(default=None, kw_only=True)
     """Only with the packet switch."""
     way_back: CatchUp | None = field(default=None, kw_only=True)
-    """The present or last return of this process. Only raftdeck's own nodes report it."""
+    """The present or last catch-up of this process. Only raftdeck's own nodes report it."""
 
     @property
     def returning(self) -> CatchUp | None:
-        """The return that is under way, if the node runs and the report is current."""
+        """The catch-up that is under way, if the node runs and the report is current."""
         is_starting = self.snapshot is None and self.process.state is ProcessState.RUNNING
-        way = self.way_back if self.fresh or is_starting else None
-        return None if way is None or way.is_over else way
+        catch_up = self.way_back
+        if catch_up is None or catch_up.is_over:
+            return None
+        return catch_up if self.fresh or is_starting else None
 
     @property
     def reported(self) -> NodeSnapshot | None:
@@ -169,28 +171,28 @@ class NodeFrame:
     @property
     def fsync_times_ns(self) -> tuple[int, int] | None:
         """The median and the 99th percentile of an fsync, in the log that syncs most or in all watched files."""
-        if (own := self.snapshot) is None:
+        if (snapshot := self.snapshot) is None:
             return None
-        if own.disk is None and own.dlog and own.dlog.fsync_p50_ns:
+        if snapshot.disk is None and snapshot.dlog and snapshot.dlog.fsync_p50_ns:
             rates = self.rates
             if rates and rates.log_fsyncs_per_s:
-                is_of_records = rates.dlog_fsyncs_per_s > rates.fsyncs_per_s
+                dlog_syncs_more = rates.dlog_fsyncs_per_s > rates.fsyncs_per_s
             else:
-                is_of_records = own.dlog.fsyncs > own.wal.fsyncs
-            if is_of_records:
-                return own.dlog.fsync_p50_ns, own.dlog.fsync_p99_ns
-        log = own.disk or (None if own.server else own.wal)
+                dlog_syncs_more = snapshot.dlog.fsyncs > snapshot.wal.fsyncs
+            if dlog_syncs_more:
+                return snapshot.dlog.fsync_p50_ns, snapshot.dlog.fsync_p99_ns
+        log = snapshot.disk or (None if snapshot.server else snapshot.wal)
         return (log.fsync_p50_ns, log.fsync_p99_ns) if log and log.fsyncs else None
 
     def knows(self, figure: str) -> bool:
-        """Tell whether a metric of its status is known. A real server reports only some (`ServerSnapshot.known`)."""
+        """Tell whether the node reports a metric of its status, such as "term". A real server reports only some."""
         if figure == "applied" and self.reported and self.reported.is_inferred:
             return False  # no message between nodes tells it
         known = self.server.known if self.server else self.last_known
         return known is None or figure in known
 
     def figure(self, name: str, group: int = 0) -> int | None:
-        """Return a number of `last_group`, such as "term"; None if the node has not reported it."""
+        """Return a field of the node's last known state of a group, such as "term"; None if it has not reported it."""
         state = self.last_group(group)
         return getattr(state, name) if state is not None and self.knows(name) else None
 
@@ -206,7 +208,10 @@ class NodeFrame:
         return self.group(group) or find_group(self.last_groups, group)
 
     def silence_ms(self, peer: int) -> float | None:
-        """Return for how long this node had waited in vain for a peer; infinity: never. None if unknown."""
+        """Return for how long this node has waited in vain for a peer.
+
+        Infinity if it has never heard the peer, and None if unknown.
+        """
         if self.snapshot:
             for link in self.snapshot.links:
                 if link.node == peer:
@@ -231,6 +236,6 @@ class NodeFrame:
         return min(1.0, state.timer_ns / longest_ns)
 
     def misses(self, peer: int) -> bool:
-        """Tell whether this node has not heard a peer for `SILENT_MS`, or a longer election timeout."""
+        """Tell whether this node has not heard a peer for `SILENT_MS`, or for its election timeout if that is longer."""
         timeout_ms = self.snapshot.election_timeout_ns / 1e6 if self.snapshot else 0
         return (self.silence_ms(peer) or 0) > max(SILENT_MS, timeout_ms)

@@ -1,4 +1,8 @@
-"""What the frames say about the parts of a system and about several leaders, as text and as JSON."""
+"""What the frames say about the parts of a system and about several leaders, as text and as JSON.
+
+A *part* is a set of nodes that run one server of a recipe, such as an application or its etcd. A `part_frame` has only
+the nodes of one part.
+"""
 
 from typing import Any
 
@@ -21,55 +25,61 @@ def is_plain(frame: ClusterFrame) -> bool:
     return not any(part.name or part.is_sharded for part in frame.parts)
 
 
-def missing_leaders(own: ClusterFrame) -> int:
+def missing_leaders(part_frame: ClusterFrame) -> int:
     """Return how many leaders the frame of one part lacks."""
-    wanted = (own.parts[0].leaders if own.parts else 1) or 1
-    return max(0, wanted - len(own.claimants()))
+    wanted = (part_frame.parts[0].leaders if part_frame.parts else 1) or 1
+    return max(0, wanted - len(part_frame.claimants()))
 
 
-def rivals(own: ClusterFrame) -> tuple[int, ...]:
+def rivals(part_frame: ClusterFrame) -> tuple[int, ...]:
     """Return the nodes of one part that claim to lead, if they are too many."""
-    most = own.parts[0].leaders if own.parts else 1
-    claimants = own.claimants()
-    return claimants if most is not None and len(claimants) > most else ()
+    leaders_max = part_frame.parts[0].leaders if part_frame.parts else 1
+    claimants = part_frame.claimants()
+    return claimants if leaders_max is not None and len(claimants) > leaders_max else ()
 
 
-def claims(own: ClusterFrame, nodes: tuple[int, ...]) -> str:
+def claims(part_frame: ClusterFrame, nodes: tuple[int, ...]) -> str:
     """Return "n1 and n2 both claim to lead"."""
-    *others, last = map(own.names, nodes)
-    return f"{', '.join(others)} and {last} {'all' if others[1:] else 'both'} claim to lead"
+    *others, last = map(part_frame.names, nodes)
+    quantifier = "all" if len(others) > 1 else "both"
+    return f"{', '.join(others)} and {last} {quantifier} claim to lead"
 
 
-def leadership(own: ClusterFrame) -> str:
+def leadership(part_frame: ClusterFrame) -> str:
     """Say who leads one part; empty if its recipe cannot tell."""
-    (part,) = own.parts
-    leaders = own.leaders()
+    (part,) = part_frame.parts
+    leaders = part_frame.leaders()
     if not part.has_roles:
         return ""
     if not leaders:
-        return "leader unknown" if own.is_leader_unknown() else "no leader"
-    if nodes := rivals(own):
-        return claims(own, nodes)
-    text = f"{own.names.join(leaders, ', ')} lead{'' if leaders[1:] else 's'}"
-    return f"{text} ({len(leaders)} of {part.leaders} leaders)" if missing_leaders(own) else text
+        return "leader unknown" if part_frame.is_leader_unknown() else "no leader"
+    if nodes := rivals(part_frame):
+        return claims(part_frame, nodes)
+    verb = "lead" if len(leaders) > 1 else "leads"
+    text = f"{part_frame.names.join(leaders, ', ')} {verb}"
+    return (
+        f"{text} ({len(leaders)} of {part.leaders} leaders)"
+        if missing_leaders(part_frame)
+        else text
+    )
 
 
-def lacks_quorum(own: ClusterFrame) -> bool:
+def lacks_quorum(part_frame: ClusterFrame) -> bool:
     """Tell whether a part that needs a majority has none."""
-    return own.parts[0].needs_majority and own.lacks_quorum()
+    return part_frame.parts[0].needs_majority and part_frame.lacks_quorum()
 
 
 def summary(frame: ClusterFrame) -> str:
     """Return the health and the leaders of each part, in one line."""
     texts = []
-    for own in frame.by_part():
-        (part,) = own.parts
-        total = len(own.nodes)
-        if part.has_roles and not own.leaders():
-            words = [f"{len(own.reachable())} of {counted(total, 'node')} up"]
+    for part_frame in frame.by_part():
+        (part,) = part_frame.parts
+        total = len(part_frame.nodes)
+        if part.has_roles and not part_frame.leaders():
+            words = [f"{len(part_frame.reachable())} of {counted(total, 'node')} up"]
         else:
-            words = [f"{len(own.healthy())} of {counted(total, 'node')} healthy"]
-        words += [leadership(own), "NO QUORUM" if lacks_quorum(own) else ""]
+            words = [f"{len(part_frame.healthy())} of {counted(total, 'node')} healthy"]
+        words += [leadership(part_frame), "NO QUORUM" if lacks_quorum(part_frame) else ""]
         text = ", ".join(filter(None, words))
         texts.append(f"{part.name}: {text}" if part.name else text)
     return "; ".join(texts)
@@ -77,8 +87,8 @@ def summary(frame: ClusterFrame) -> str:
 
 def leaders_line(frame: ClusterFrame) -> str:
     """Return only the leaders of each part; empty if no recipe can tell."""
-    told = ((own.parts[0].name, leadership(own)) for own in frame.by_part())
-    return "; ".join(f"{name}: {text}" if name else text for name, text in told if text)
+    by_part = ((part_frame.parts[0].name, leadership(part_frame)) for part_frame in frame.by_part())
+    return "; ".join(f"{name}: {text}" if name else text for name, text in by_part if text)
 
 
 def leaders_by_part(frame: ClusterFrame) -> dict[str, Any]:

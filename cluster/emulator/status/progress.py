@@ -24,6 +24,8 @@ _ELECTION_TRIPS: Final = 4
 
 
 class _Member(NamedTuple):
+    """One node with its state in one group."""
+
     part: NodeFrame
     state: GroupSnapshot
 
@@ -56,48 +58,55 @@ class ProgressWatch:
         self._marked_ms = 0
 
     def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
-        """Return the frame with `NodeFrame.stuck`. `now_ms` is the frame's time on a monotonic clock."""
-        look = _Look(
-            frame,
-            now_ms,
-            now_ms - self._marked_ms,
-            self._waits,
-            frame.held(),
-            crossing_appends(frame),
+        """Return the frame with `NodeFrame.stuck` filled in. `now_ms` is the frame's time on a monotonic clock."""
+        poll = _Poll(
+            frame=frame,
+            now_ms=now_ms,
+            step_ms=now_ms - self._marked_ms,
+            before=self._waits,
+            held=frame.held(),
+            crossing=crossing_appends(frame),
         )
-        silent = {part.node for part in frame.nodes if not part.fresh}
-        waits = {key: x for key, x in self._waits.items() if x.is_stuck and key[1] in silent}
+        # A stuck node stays stuck while it is silent, or while its group lacks a quorum.
+        stuck_before = {key: wait for key, wait in self._waits.items() if wait.is_stuck}
+        silent = {node_frame.node for node_frame in frame.nodes if not node_frame.fresh}
+        waits = {
+            (group, node): wait for (group, node), wait in stuck_before.items() if node in silent
+        }
         stuck: defaultdict[int, list[int]] = defaultdict(list)
         for group, members in _members(frame).items():
-            claims = [member for member in members if member.leads]
-            if not claims and len(members) < quorum_size(
-                len(members[0].state.voters or frame.nodes)
-            ):
-                waits |= {
-                    key: x for key, x in self._waits.items() if x.is_stuck and key[0] == group
-                }
+            claimants = [member for member in members if member.leads]
+            voters = members[0].state.voters or frame.nodes
+            if not claimants and len(members) < quorum_size(len(voters)):
+                for (waiting_group, node), kept_wait in stuck_before.items():
+                    if waiting_group == group:
+                        waits[group, node] = kept_wait
                 continue
-            lead = max(claims or members, key=lambda x: (x.state.term, x.state.last))
+            leader = max(
+                claimants or members, key=lambda member: (member.state.term, member.state.last)
+            )
             for member in members:
-                if wait := look.wait_of(member, lead):
+                if wait := poll.wait_of(member, leader):
                     waits[group, member.part.node] = wait
-                    if wait.is_stuck and claims:
+                    if wait.is_stuck and claimants:
                         stuck[member.part.node].append(group)
         self._waits = waits
         self._marked_ms = now_ms
         if not stuck:
             return frame
-        nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
+        nodes = tuple(
+            replace(node_frame, stuck=tuple(stuck[node_frame.node])) for node_frame in frame.nodes
+        )
         return replace(frame, nodes=nodes)
 
 
 def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
     """Return the nodes that answer, for group 0 and for each group that is awake on some node."""
     groups = defaultdict(list)
-    for part in frame.nodes:
-        if part.fresh and part.snapshot:
-            for state in part.snapshot.groups:
-                groups[state.group].append((part, state))
+    for node_frame in frame.nodes:
+        if node_frame.fresh and node_frame.snapshot:
+            for state in node_frame.snapshot.groups:
+                groups[state.group].append((node_frame, state))
     return {
         group: [_Member(*member) for member in members]
         for group, members in groups.items()
@@ -105,8 +114,12 @@ def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
     }
 
 
-class _Look(NamedTuple):
-    """One frame, with the waits of the frame `step_ms` before it."""
+class _Poll(NamedTuple):
+    """One frame, with the followers' waits from the frame `step_ms` before it.
+
+    A *wait* lasts while the leader expects a follower to confirm entries. `held` has the nodes
+    whose messages a fault holds, and `crossing` the result of `crossing_appends`.
+    """
 
     frame: ClusterFrame
     now_ms: int
@@ -116,49 +129,63 @@ class _Look(NamedTuple):
     crossing: set[tuple[int, int, int]]
 
     def wait_of(self, member: _Member, leader: _Member) -> _Wait | None:
-        """Return the wait for a node; None if there is none. In an election, `leader` has the newest log."""
-        (part, state) = member
-        (lead, leading) = leader
-        is_cut = any(x.cuts_appends(lead.node, part.node) for x in self.frame.faults)
-        match = _awaited_match(part, lead, leading, is_cut=is_cut)
-        if match is None or not self.held.isdisjoint((part.node, lead.node)):
+        """Return the leader's wait for a member; None if there is none.
+
+        During an election, `leader` is the member with the newest log.
+        """
+        node_frame, state = member
+        leader_frame, leader_state = leader
+        is_cut = any(
+            fault.cuts_appends(leader_frame.node, node_frame.node) for fault in self.frame.faults
+        )
+        match = _awaited_match(node_frame, leader_frame, leader_state, is_cut=is_cut)
+        if match is None or not self.held.isdisjoint((node_frame.node, leader_frame.node)):
             return None
-        if (wait := self._continued(member, leader, match)) is None or not leader.leads:
+        wait = self._continued(member, leader, match)
+        if wait is None or not leader.leads:
             return wait
-        follows = part is not lead and (state.leader, state.term) == (lead.node, leading.term)
+        follows = (state.leader, state.term) == (leader_frame.node, leader_state.term)
         # `ClusterFrame.healthy` itself leaves out a node that does not follow the leader of group 0.
-        if (follows or (state.group and part is not lead)) and not wait.is_stuck:
-            own = part.snapshot.lag if part.snapshot else None
-            is_heard = not lead.misses(part.node) or (
-                own and own.cause == "disk"
-            )  # its answers wait too
-            if _is_writing(part, state, leading) and is_heard:
+        can_get_stuck = node_frame is not leader_frame and (follows or state.group != 0)
+        if can_get_stuck and not wait.is_stuck:
+            lag = node_frame.snapshot.lag if node_frame.snapshot else None
+            answers_wait_for_disk = lag and lag.cause == "disk"
+            is_heard = not leader_frame.misses(node_frame.node) or answers_wait_for_disk
+            if _is_writing(node_frame, state, leader_state) and is_heard:
                 return None  # a slow disk has its own obstacle
             # Only the time counts in which both nodes ran, as their statuses prove.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
             if waited_ms >= STUCK_MS:
-                waited_ms -= self._excused_ms(member, lead, wait)
-            wait = wait._replace(is_stuck=is_cut or waited_ms >= _limit_ms(lead))
+                waited_ms -= self._excused_ms(member, leader_frame, wait)
+            wait = wait._replace(is_stuck=is_cut or waited_ms >= _limit_ms(leader_frame))
         return wait._replace(match=match)
 
-    def _excused_ms(self, member: _Member, lead: NodeFrame, wait: _Wait) -> int:
-        """A wait from an earlier term also includes an election, and the search for the end of the node's log."""
-        once_ms = answer_ms(self.frame, lead.node, member.part.node)
-        if once_ms and wait.term != member.state.term:
-            return _limit_ms(lead) + _ELECTION_TRIPS * once_ms
-        return once_ms
+    def _excused_ms(self, member: _Member, leader_frame: NodeFrame, wait: _Wait) -> int:
+        """Return how much of a wait the distance, delays and an emulated sync explain.
+
+        A wait from an earlier term also includes an election, and the search for the end of the
+        node's log.
+        """
+        trip_ms = answer_ms(self.frame, leader_frame.node, member.part.node)
+        if trip_ms and wait.term != member.state.term:
+            return _limit_ms(leader_frame) + _ELECTION_TRIPS * trip_ms
+        return trip_ms
 
     def _continued(self, member: _Member, leader: _Member, match: int) -> _Wait | None:
-        """Return the earlier wait, or after progress a new one."""
-        (part, state) = member
+        """Return the member's earlier wait, or a new one if it has made progress; None if it lacks nothing.
+
+        While an Append crosses a narrow link to the member, the start of the wait moves along with
+        the time.
+        """
+        (node_frame, state) = member
         since_ms = self.now_ms - min(member.age_ms, leader.age_ms)
-        now = _Wait(since_ms, part.process.starts, state.term, match, state.last)
-        wait = self.before.get((state.group, part.node))
-        if wait is None or _has_moved(wait, now, state.commit):
+        new_wait = _Wait(since_ms, node_frame.process.starts, state.term, match, state.last)
+        wait = self.before.get((state.group, node_frame.node))
+        if wait is None or _has_moved(wait, new_wait, state.commit):
             if member is leader or (not leader.leads and state.last >= leader.state.last):
                 return None  # it lacks nothing, so it only keeps a wait of an earlier term
-            wait = now
-        if (leader.part.node, part.node, state.group) in self.crossing:
+            wait = new_wait
+        if (leader.part.node, node_frame.node, state.group) in self.crossing:
             return wait._replace(since_ms=min(self.now_ms, wait.since_ms + self.step_ms))
         return wait
 
@@ -166,58 +193,68 @@ class _Look(NamedTuple):
 def answer_ms(frame: ClusterFrame, leader: int, node: int) -> int:
     """Return how long a healthy follower may need to confirm an entry, for its distance, delays and its sync."""
     hardware = frame.hardware
-    ways = ((leader, node), (node, leader))
-    delays_ms = sum(x.delay_ms for x in frame.faults for way in ways if way in x.links)
-    return (
-        delays_ms
-        + (2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns) // 1_000_000
+    links = ((leader, node), (node, leader))
+    delays_ms = sum(
+        fault.delay_ms for fault in frame.faults for link in links if link in fault.links
     )
+    hardware_ns = 2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns
+    return delays_ms + hardware_ns // 1_000_000
 
 
 def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:
     """Return sender, receiver and group of the Appends that are crossing narrow links."""
     return {
-        (part.node, link.node, group)
-        for part in frame.nodes
-        for link in (part.snapshot.links if part.fresh and part.snapshot else ())
+        (node_frame.node, link.node, group)
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot
+        for link in node_frame.snapshot.links
         for group in link.crossing
     }
 
 
 def _awaited_match(
-    part: NodeFrame, lead: NodeFrame, leading: GroupSnapshot, *, is_cut: bool
+    node_frame: NodeFrame, leader_frame: NodeFrame, leader_state: GroupSnapshot, *, is_cut: bool
 ) -> int | None:
     """Return the index that a node has confirmed to the leader; None if nobody waits for the node.
 
     If its Appends are cut, the next write would wait, so it counts as awaited already.
     """
-    if leading.role != "leader":
+    if leader_state.role != "leader":
         return 0
-    if part is lead:
-        is_confirmed = leading.commit >= leading.last or any(peer.match for peer in leading.peers)
+    if node_frame is leader_frame:
+        is_confirmed = leader_state.commit >= leader_state.last or any(
+            peer.match for peer in leader_state.peers
+        )
         return None if is_confirmed else 0
-    match = next((peer.match for peer in leading.peers if peer.node == part.node), None)
-    if match is None or is_cut or lead.misses(part.node):
+    match = next((peer.match for peer in leader_state.peers if peer.node == node_frame.node), None)
+    if match is None or is_cut or leader_frame.misses(node_frame.node):
         return match
-    return None if match >= leading.last else match
+    return None if match >= leader_state.last else match
 
 
-def _is_writing(part: NodeFrame, state: GroupSnapshot, leading: GroupSnapshot) -> bool:
-    """The time that an emulated disk needs is no stall, but it shows as lag."""
-    assert part.snapshot is not None
-    lags = (part.snapshot.lag, *(leading.lags or ()))
-    is_slow = any(x and (x.node, x.cause) == (part.node, "disk") for x in lags)
-    return state.last > state.durable and (part.snapshot.wal.stalled_ns > 0 or is_slow)
+def _is_writing(node_frame: NodeFrame, state: GroupSnapshot, leader_state: GroupSnapshot) -> bool:
+    """Tell whether a follower has entries that wait for its stalled or slow disk.
+
+    The time that an emulated disk needs is no stall, but it shows as lag.
+    """
+    assert node_frame.snapshot is not None
+    lags = (node_frame.snapshot.lag, *(leader_state.lags or ()))
+    is_slow = any(lag and (lag.node, lag.cause) == (node_frame.node, "disk") for lag in lags)
+    return state.last > state.durable and (node_frame.snapshot.wal.stalled_ns > 0 or is_slow)
 
 
 def _has_moved(before: _Wait, now: _Wait, commit: int) -> bool:
-    """A new leader knows no match index yet, so new committed entries show the progress across terms."""
+    """Tell whether a follower has made progress since its wait began. A restart counts, unless it was stuck.
+
+    A new leader knows no match index yet, so new committed entries show the progress across terms.
+    """
     if now.match > before.match:
         return True
     has_more = now.term != before.term and commit > before.last
     return not before.is_stuck and (has_more or now.starts != before.starts)
 
 
-def _limit_ms(lead: NodeFrame) -> int:
-    assert lead.snapshot is not None
-    return max(STUCK_MS, 2 * lead.snapshot.election_timeout_ns // 1_000_000)
+def _limit_ms(leader_frame: NodeFrame) -> int:
+    """Return the time without progress after which this leader's follower is stuck."""
+    assert leader_frame.snapshot is not None
+    return max(STUCK_MS, 2 * leader_frame.snapshot.election_timeout_ns // 1_000_000)

@@ -22,36 +22,39 @@ def _span(first: int, last: int) -> str:
     return str(first) if first == last else f"{first}-{last}"
 
 
-def _campaign(f: Fields) -> str:
-    return f"term {f['term']}, last {f['last_index']} of term {f['last_term']}"
+def _request_summary(fields: Fields) -> str:
+    return f"term {fields['term']}, last {fields['last_index']} of term {fields['last_term']}"
 
 
-def _ballot(f: Fields) -> str:
-    return f"term {f['term']}, {'granted' if f['granted'] else 'refused'}"
+def _vote_summary(fields: Fields) -> str:
+    return f"term {fields['term']}, {'granted' if fields['granted'] else 'refused'}"
 
 
-def _timeout_now(f: Fields) -> str:
-    reason = reason_of(f.get("reason", Reason.REQUEST)).name.lower().replace("_", " ")
-    return f"term {f['term']}, reason: {reason}"
+def _timeout_now_summary(fields: Fields) -> str:
+    reason = reason_of(fields.get("reason", Reason.REQUEST)).name.lower().replace("_", " ")
+    return f"term {fields['term']}, reason: {reason}"
 
 
-def _append(f: Fields) -> str:
-    previous = f["prev_index"]
-    what = _span(previous + 1, previous + f["entries"]) if f["entries"] else "nothing"
-    return (
-        f"term {f['term']}, {what} after {previous} of term {f['prev_term']}, commit {f['commit']}"
-    )
+def _append_summary(fields: Fields) -> str:
+    previous = fields["prev_index"]
+    entries = _span(previous + 1, previous + fields["entries"]) if fields["entries"] else "nothing"
+    return f"term {fields['term']}, {entries} after {previous} of term {fields['prev_term']}, commit {fields['commit']}"
 
 
-def _append_reply(f: Fields) -> str:
-    return f"term {f['term']}, " + (f"stored to {f['index']}" if f["ok"] else "rejected")
+def _append_reply_summary(fields: Fields) -> str:
+    result = f"stored to {fields['index']}" if fields["ok"] else "rejected"
+    return f"term {fields['term']}, {result}"
 
 
-def _sync(f: Fields) -> str:
-    parts = [f"{_entries(f['entries'])} to index {f['index']}"] if f["entries"] else []
-    if "term" in f:
-        parts.append(f"term {f['term']}" + (f" and its vote for n{f['vote']}" if f["vote"] else ""))
-    return f"syncs {', '.join(parts) or 'its log'}"
+def _sync_summary(fields: Fields) -> str:
+    """Say what a node makes durable: entries, or its term and vote."""
+    synced = []
+    if fields["entries"]:
+        synced.append(f"{_entries(fields['entries'])} to index {fields['index']}")
+    if "term" in fields:
+        vote = f" and its vote for n{fields['vote']}" if fields["vote"] else ""
+        synced.append(f"term {fields['term']}{vote}")
+    return f"syncs {', '.join(synced) or 'its log'}"
 
 
 def discards(fields: Fields) -> str:
@@ -59,20 +62,20 @@ def discards(fields: Fields) -> str:
     return f"discards {_entries(fields['entries'])} of term {fields['term']}"
 
 
-def _discard(f: Fields) -> str:
-    return f"{discards(f)} ({_span(f['first'], f['last'])})"
+def _discard_summary(fields: Fields) -> str:
+    return f"{discards(fields)} ({_span(fields['first'], fields['last'])})"
 
 
 _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
-    "PreVote": ("", _campaign),
-    "PreVoteReply": ("", _ballot),
-    "Vote": ("", _campaign),
-    "VoteReply": ("", _ballot),
-    "TimeoutNow": ("", _timeout_now),
+    "PreVote": ("", _request_summary),
+    "PreVoteReply": ("", _vote_summary),
+    "Vote": ("", _request_summary),
+    "VoteReply": ("", _vote_summary),
+    "TimeoutNow": ("", _timeout_now_summary),
     "Wake": (HEARTBEATS, lambda _: ""),
     "SnapshotOffer": ("", "term {term}, to {index} of term {last_term}".format_map),
-    "Append": (APPENDS, _append),
-    "AppendReply": (APPENDS, _append_reply),
+    "Append": (APPENDS, _append_summary),
+    "AppendReply": (APPENDS, _append_reply_summary),
     "Heartbeat": (HEARTBEATS, "term {term}, commit {commit}".format_map),
     "HeartbeatReply": (HEARTBEATS, "term {term}, commit {commit}".format_map),
     "NodeBeat": (HEARTBEATS, lambda _: ""),
@@ -89,14 +92,14 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
     "elected": ("", "leads term {term}".format_map),
     "ignore": (
         "",
-        lambda x: (
-            f"ignores the {'PreVote' if 'pre' in x else 'Vote'} of n{x['candidate']} for term {x['term']}"
+        lambda fields: (
+            f"ignores the {'PreVote' if 'pre' in fields else 'Vote'} of n{fields['candidate']} for term {fields['term']}"
         ),
     ),
-    "discard": ("", _discard),
+    "discard": ("", _discard_summary),
     "read": (READS, "has a read at index {index}, and asks whether it still leads".format_map),
     "answer": (READS, "answers a read from its state at index {index}".format_map),
-    "sync": (APPENDS, _sync),
+    "sync": (APPENDS, _sync_summary),
     "commit": (APPENDS, "commits to index {index}".format_map),
     "apply": (APPENDS, "applies to index {index}, and answers".format_map),
 }
@@ -121,21 +124,25 @@ class ReadRounds:
         """By link and group: those of the last heartbeat or reply. Later heartbeats repeat the number."""
 
     def marked(self, record: MessageRecord) -> MessageRecord:
-        """Take each new record, and return it in the family of reads if it belongs there."""
+        """Return a new record, moved into the family of reads if it confirms a read.
+
+        That is the first heartbeat or reply on each link that carries the round of the leader's
+        last read.
+        """
         if (
             record.kind not in ("read", "Heartbeat", "HeartbeatReply")
             or "round" not in record.fields
         ):
             return record
-        own = record.fields["term"], record.fields["round"]
+        term_and_round = record.fields["term"], record.fields["round"]
         if record.kind == "read":
-            self._reads[record.sender, record.group] = own
+            self._reads[record.sender, record.group] = term_and_round
             return record
         link = record.sender, record.receiver, record.group
-        is_first = self._seen.get(link) != own
-        self._seen[link] = own
+        is_first = self._seen.get(link) != term_and_round
+        self._seen[link] = term_and_round
         leader = record.sender if record.kind == "Heartbeat" else record.receiver
-        if not is_first or self._reads.get((leader, record.group)) != own:
+        if not is_first or self._reads.get((leader, record.group)) != term_and_round:
             return record
         words = "do I still lead?" if record.kind == "Heartbeat" else "you still lead"
         return replace(record, family=READS, reason=f"for a read, {words}")
@@ -143,5 +150,7 @@ class ReadRounds:
 
 def describe(kind: str, fields: Fields) -> tuple[str, str]:
     """Return the family and the summary of a record. A rejected append is rare, so it has no family."""
-    family, words = _WORDS[kind]
-    return family if fields.get("ok", True) else "", words(fields)
+    family, summarize = _WORDS[kind]
+    if not fields.get("ok", True):
+        family = ""
+    return family, summarize(fields)

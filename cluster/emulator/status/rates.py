@@ -20,6 +20,9 @@ GAP_S: Final = 0.05
 HISTORY_MAX: Final = 32
 """Snapshots per node for rates: 1 s at 10 Hz, and some additional ones."""
 _NO_DLOG: Final = DlogSnapshot()
+_NO_RATES: Final = NodeRates(
+    fsyncs_per_s=0, entries_per_fsync=None, wal_bytes_per_s=0, applied_per_s=0, acks_per_s=0
+)
 
 
 class Seen(NamedTuple):
@@ -30,10 +33,10 @@ class Seen(NamedTuple):
 
 
 def remember(history: deque[Seen], seen: Seen) -> None:
-    """Keep a snapshot. Of additional ones between two instants, keep only the newest.
+    """Append a snapshot to a node's history. It replaces the last one if that followed its predecessor within `GAP_S`.
 
-    An operation polls every few ms. If all were kept, the older ones would be dropped, and no rate would
-    be known meanwhile.
+    An operation polls every few ms. If all its snapshots were kept, they would push the older ones
+    out, and no rate would be known meanwhile.
     """
     if len(history) > 1 and history[-1].at_s - history[-2].at_s < GAP_S:
         history.pop()
@@ -41,30 +44,29 @@ def remember(history: deque[Seen], seen: Seen) -> None:
 
 
 def outdate(history: deque[Seen], oldest_shown_s: float) -> None:
-    """Reduce the snapshots that no frame will show to what the rates need: one group, with the sum of all.
+    """Save memory: reduce each snapshot that no frame will show to one group, with the sum of all applied indexes.
 
-    The row of a group grows with its elections, and the history would hold it many times.
+    The rates need no more. `oldest_shown_s` is the earliest time that a frame may still show.
     """
-    for place, (seen, later) in enumerate(pairwise([*history])):
+    for index, (seen, later) in enumerate(pairwise([*history])):
         if later.at_s <= oldest_shown_s and len(groups := seen.snapshot.groups) > 1:
             total = replace(groups[0], applied=_applied(seen.snapshot))
-            history[place] = Seen(seen.at_s, replace(seen.snapshot, groups=(total,)))
+            history[index] = Seen(seen.at_s, replace(seen.snapshot, groups=(total,)))
 
 
 def rates_of(history: Sequence[Seen]) -> NodeRates | None:
-    """Return the rates in the window that ends with the newest snapshot; None if unknown.
+    """Return a node's rates in the second before its newest snapshot; None if its history is too short.
 
-    The counters at its start are interpolated, so that late answers do not change the size of a burst.
-    A history shorter than half of the window is not used, because counts over 10 ms vary too much.
-    A new process is compared with its start, because it may catch up before its second report.
+    For a real server, the rates of its log come from its own counters, and those of its files from
+    the tracer.
     """
     if history[-1].snapshot.server is None:
         return _in_window(history)
-    reported = _of_server([seen.snapshot for seen in history])
+    reported = _rates_of_server([seen.snapshot for seen in history])
     if history[-1].snapshot.disk is None or (watched := _in_window(history)) is None:
         return reported
     return replace(
-        reported or NodeRates(0, None, 0, 0, 0),
+        reported or _NO_RATES,
         file_bytes_per_s=watched.file_bytes_per_s,
         disk=watched.disk,
     )
@@ -72,7 +74,11 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
 
 def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
     """Return the packets of a node in about the last second; None without a switch, or with too few reports."""
-    counts = {x.at_s: own.packets for x in history if (own := x.snapshot.server) and own.packets}
+    counts = {}
+    for seen in history:
+        server = seen.snapshot.server
+        if server and server.packets:
+            counts[seen.at_s] = server.packets
     now_s = history[-1].at_s
     older = [at_s for at_s in counts if at_s <= now_s - RATE_WINDOW_S / 2]
     if now_s not in counts or not older:
@@ -80,8 +86,12 @@ def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
     start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
     old = counts[start_s]
     new = counts[now_s]
-    grown = new.sent - old.sent, new.received - old.received, new.dropped - old.dropped
-    return PacketRates(*(_eighths(one / (now_s - start_s)) for one in grown))
+    elapsed_s = now_s - start_s
+    return PacketRates(
+        sent_per_s=_eighths((new.sent - old.sent) / elapsed_s),
+        received_per_s=_eighths((new.received - old.received) / elapsed_s),
+        dropped_per_s=_eighths((new.dropped - old.dropped) / elapsed_s),
+    )
 
 
 def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:
@@ -92,6 +102,15 @@ def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:
 
 
 def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates | None:
+    """Return the rates in the window that ends at `end_s`, by default at the newest snapshot.
+
+    The counters at the window's start are interpolated, so that late answers do not change the size
+    of a burst.
+
+    If the history is shorter than the window, a new process is compared with its start, because it
+    may catch up before its second report. An older process needs half a window of history, because
+    counts over 10 ms vary too much.
+    """
     first = history[0]
     new = history[-1].snapshot
     now_s = history[-1].at_s if end_s is None else end_s
@@ -101,19 +120,31 @@ def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates
         if uptime_s > NEW_S:
             elapsed = now_s - first.at_s
             is_enough = elapsed >= RATE_WINDOW_S / 2
-            return _rates(first.snapshot, first.snapshot, 0, new, elapsed) if is_enough else None
+            return (
+                _rates_between(first.snapshot, first.snapshot, 0, new, elapsed)
+                if is_enough
+                else None
+            )
         # Counters begin at 0. The applied index does not, so it counts from the first report.
         zero = NodeSnapshot(new.node, new.incarnation, new.pid, 0, first.snapshot.groups)
         history = Seen(min(first.at_s - uptime_s, start_s), zero), first
-    before, after = next(pair for pair in pairwise(history) if pair[1].at_s > start_s)
+    before, after = next(
+        (older, newer) for older, newer in pairwise(history) if newer.at_s > start_s
+    )
     share = (start_s - before.at_s) / (after.at_s - before.at_s)
-    return _rates(before.snapshot, after.snapshot, share, new, RATE_WINDOW_S)
+    return _rates_between(before.snapshot, after.snapshot, share, new, RATE_WINDOW_S)
 
 
-def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
-    """A real server's counters are read less often than its status is sent, so their own times count."""
+def _rates_of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
+    """Return the rates of a real server's log; None with too few readings.
+
+    The server's counters are read less often than its status is sent, so the times of the readings
+    count.
+    """
     counted = {
-        x.server.counted_ns / 1e9: x.wal for x in history if x.server and "wal" in x.server.known
+        snapshot.server.counted_ns / 1e9: snapshot.wal
+        for snapshot in history
+        if snapshot.server and "wal" in snapshot.server.known
     }
     now_s = history[-1].server.counted_ns / 1e9 if history[-1].server else 0
     older = [at_s for at_s in counted if at_s <= now_s - RATE_WINDOW_S / 4]
@@ -134,12 +165,17 @@ def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
     )
 
 
-def _rates(
+def _rates_between(
     before: NodeSnapshot, after: NodeSnapshot, share: float, new: NodeSnapshot, elapsed: float
 ) -> NodeRates:
-    """The window begins at `share` of the way from `before` to `after`."""
+    """Return the rates from the growth of the counters up to `new`, over `elapsed` seconds.
+
+    The counters at the window's start are interpolated, at `share` of the way from `before` to
+    `after`.
+    """
 
     def growth(count: Callable[[NodeSnapshot], int]) -> float:
+        """Return how much a counter has grown since the start of the window."""
         old = count(before)
         return count(new) - old - share * (count(after) - old)
 
@@ -148,37 +184,37 @@ def _rates(
 
     writes = user_bytes = file_bytes = None
     if new.writes is not None:
-        writes = rate(lambda x: _writes(x).acked)
-        user_bytes = rate(lambda x: _writes(x).user_bytes)
-        if all(_writes(x).file_bytes >= 0 for x in (before, after, new)):
-            file_bytes = rate(lambda x: _writes(x).file_bytes)
+        writes = rate(lambda snapshot: _writes(snapshot).acked)
+        user_bytes = rate(lambda snapshot: _writes(snapshot).user_bytes)
+        if all(_writes(snapshot).file_bytes >= 0 for snapshot in (before, after, new)):
+            file_bytes = rate(lambda snapshot: _writes(snapshot).file_bytes)
     disk = None
     if new.disk is not None:
-        syncs = rate(lambda x: _disk(x).fsyncs)
-        file_bytes = rate(lambda x: _disk(x).bytes_written)
+        syncs = rate(lambda snapshot: _disk(snapshot).fsyncs)
+        file_bytes = rate(lambda snapshot: _disk(snapshot).bytes_written)
         disk = DiskRates(syncs, file_bytes, round(file_bytes / syncs) if syncs else None)
-    fsyncs = growth(lambda x: x.wal.fsyncs)
-    entries = growth(lambda x: x.wal.entries)
+    fsyncs = growth(lambda snapshot: snapshot.wal.fsyncs)
+    entries = growth(lambda snapshot: snapshot.wal.entries)
     fsyncs_per_s = _eighths(fsyncs / elapsed)
     return NodeRates(
         fsyncs_per_s=fsyncs_per_s,
         entries_per_fsync=_eighths(entries / fsyncs) if fsyncs_per_s else None,
-        wal_bytes_per_s=rate(lambda x: x.wal.bytes_written),
+        wal_bytes_per_s=rate(lambda snapshot: snapshot.wal.bytes_written),
         applied_per_s=rate(_applied),
-        acks_per_s=rate(lambda x: x.traffic.acks),
+        acks_per_s=rate(lambda snapshot: snapshot.traffic.acks),
         received_bytes_per_s=rate(_received),
         sent_bytes_per_s=rate(_sent),
         writes_per_s=writes,
-        reads_per_s=None if new.writes is None else rate(lambda x: x.traffic.reads),
+        reads_per_s=None if new.writes is None else rate(lambda snapshot: snapshot.traffic.reads),
         user_bytes_per_s=user_bytes,
         file_bytes_per_s=file_bytes,
-        dlog_bytes_per_s=rate(lambda x: _dlog(x).written_bytes),
-        dlog_fsyncs_per_s=rate(lambda x: _dlog(x).fsyncs),
-        dlog_records_per_s=rate(lambda x: _dlog(x).written_records),
+        dlog_bytes_per_s=rate(lambda snapshot: _dlog(snapshot).written_bytes),
+        dlog_fsyncs_per_s=rate(lambda snapshot: _dlog(snapshot).fsyncs),
+        dlog_records_per_s=rate(lambda snapshot: _dlog(snapshot).written_records),
         disk=disk,
-        prepared_bytes_per_s=rate(lambda x: _writes(x).prepared_bytes),
-        requests_per_s=rate(lambda x: _writes(x).requests),
-        batches_per_s=rate(lambda x: _writes(x).batches),
+        prepared_bytes_per_s=rate(lambda snapshot: _writes(snapshot).prepared_bytes),
+        requests_per_s=rate(lambda snapshot: _writes(snapshot).requests),
+        batches_per_s=rate(lambda snapshot: _writes(snapshot).batches),
     )
 
 
@@ -195,17 +231,17 @@ def _eighths(value: float) -> float:
     return round(value * 8) / 8
 
 
-def _lanes(snapshot: NodeSnapshot) -> list[LaneSnapshot]:
-    """Return the lanes of peers and clients. The polling of an idle node's status is 100 times their traffic."""
+def _data_channels(snapshot: NodeSnapshot) -> list[LaneSnapshot]:
+    """Return the traffic with peers and clients, without the status polls, which are 100 times an idle node's traffic."""
     return [lane for lane in snapshot.traffic.lanes if lane.lane != "admin"]
 
 
 def _received(snapshot: NodeSnapshot) -> int:
-    return sum(lane.bytes_in for lane in _lanes(snapshot))
+    return sum(lane.bytes_in for lane in _data_channels(snapshot))
 
 
 def _sent(snapshot: NodeSnapshot) -> int:
-    return sum(lane.bytes_out for lane in _lanes(snapshot))
+    return sum(lane.bytes_out for lane in _data_channels(snapshot))
 
 
 def _dlog(snapshot: NodeSnapshot) -> DlogSnapshot:

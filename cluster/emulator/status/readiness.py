@@ -24,13 +24,16 @@ def spare_nodes(frame: ClusterFrame, group: int = 0, among: Iterable[int] | None
     The rest must be a quorum that can vote, and one of them must be able to lead.
     """
     nodes = tuple(frame.connected(group) if among is None else among)
-    leading = {node for node in nodes if frame.obstacle(node, group) in _HARMLESS}
-    voting = tuple(node for node in nodes if node in leading or _only_applies(frame, node, group))
-    leading &= set(frame.deciding(group, voting))
-    return min(frame._margin(group, voting), len(leading) - 1)
+    can_lead = {node for node in nodes if frame.obstacle(node, group) in _HARMLESS}
+    can_vote = tuple(
+        node for node in nodes if node in can_lead or _only_applies(frame, node, group)
+    )
+    can_lead &= set(frame.deciding(group, can_vote))
+    return min(frame._margin(group, can_vote), len(can_lead) - 1)
 
 
 def _only_applies(frame: ClusterFrame, node: int, group: int) -> bool:
+    """Tell whether a node is far behind only in applying entries, so that it can still vote."""
     lag = frame.lag(node, group)
     return lag is not None and lag.can_vote and frame.obstacle(node, group) is Obstacle.FAR_BEHIND
 
@@ -57,22 +60,26 @@ def caught_up_in_all_groups(frame: ClusterFrame) -> set[int]:
     return {
         node
         for node in frame.caught_up()
-        if all(x.applied >= commits.get(x.group, 0) for x in _states(frame.node(node)))
+        if all(state.applied >= commits.get(state.group, 0) for state in _states(frame.node(node)))
     }
 
 
 def leaderless_groups(frame: ClusterFrame) -> list[int]:
     """Return the groups that no running node leads."""
-    known = {state.group for part in frame.nodes for state in _states(part)}
+    known = {state.group for node_frame in frame.nodes for state in _states(node_frame)}
     return sorted(known - {state.group for state in _leading(frame)})
 
 
 def _leading(frame: ClusterFrame) -> list[GroupSnapshot]:
-    """Return the states of all that claim to lead, the latest terms last."""
-    running = (part for part in frame.nodes if part.fresh or part.is_overdue)
-    claims = (state for part in running for state in _states(part) if state.role == "leader")
+    """Return the states of all nodes that claim to lead a group, the latest terms last."""
+    running = (
+        node_frame for node_frame in frame.nodes if node_frame.fresh or node_frame.is_overdue
+    )
+    claims = (
+        state for node_frame in running for state in _states(node_frame) if state.role == "leader"
+    )
     return sorted(claims, key=lambda state: state.term)
 
 
-def _states(part: NodeFrame) -> tuple[GroupSnapshot, ...]:
-    return part.snapshot.groups if part.snapshot else ()
+def _states(node_frame: NodeFrame) -> tuple[GroupSnapshot, ...]:
+    return node_frame.snapshot.groups if node_frame.snapshot else ()

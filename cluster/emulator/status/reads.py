@@ -16,7 +16,7 @@ class Reads(NamedTuple):
 
 
 def reading_load(frame: ClusterFrame) -> LoadFigures | None:
-    """Return the figures of the cluster's own load, if it reads."""
+    """Return the metrics of the cluster's own load, if it reads."""
     return frame.load if frame.knobs and frame.knobs.load and frame.knobs.has_reads else None
 
 
@@ -26,17 +26,24 @@ def reads_of(frame: ClusterFrame) -> Reads:
     The sum is unknown if a late node may contribute to it.
     """
     reads = _reported_reads(frame)
-    late = [frame.node(node).rates for node in frame.late()]
-    if late and (not reads.reads_per_s or any(x and x.reads_per_s for x in late)):
+    late_rates = [frame.node(node).rates for node in frame.late()]
+    if late_rates and (
+        not reads.reads_per_s
+        or any(node_rates and node_rates.reads_per_s for node_rates in late_rates)
+    ):
         return reads._replace(reads_per_s=None) if reading_load(frame) else Reads()
     return reads
 
 
 def _reported_reads(frame: ClusterFrame) -> Reads:
+    """Return the reads that the nodes with a fresh status and the cluster's own load report."""
     counted = [
-        (part.rates.reads_per_s, part.snapshot.traffic)
-        for part in frame.nodes
-        if part.fresh and part.snapshot and part.rates and part.rates.reads_per_s is not None
+        (node_frame.rates.reads_per_s, node_frame.snapshot.traffic)
+        for node_frame in frame.nodes
+        if node_frame.fresh
+        and node_frame.snapshot
+        and node_frame.rates
+        and node_frame.rates.reads_per_s is not None
     ]
     total = sum(rate for rate, _ in counted)
     if load := reading_load(frame):
@@ -49,19 +56,22 @@ def _reported_reads(frame: ClusterFrame) -> Reads:
 
 
 def _ms(value: float) -> str:
-    """Round as for writes. A read can also take less than 0.1 ms."""
-    return f"{value:.{2 if value < 1 else 1 if value < 99.95 else 0}f}"
+    """Format a latency as for writes, but with two decimals below 1 ms, because a read can take less than 0.1 ms."""
+    if value < 1:
+        return f"{value:.2f}"
+    return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
 
 
 def read_lines(frame: ClusterFrame) -> list[str]:
     """Return the line of `status` about reads, if there are any."""
-    now = reads_of(frame)
+    reads = reads_of(frame)
     load = reading_load(frame)
-    if not now.reads_per_s:
+    if not reads.reads_per_s:
         return []
-    line = f"reads: {now.reads_per_s:,.0f}/s"
-    if now.read_p50_ms is not None:
-        line += f"; at the {'client' if load else 'node'}, median {_ms(now.read_p50_ms)} ms, p99 {_ms(now.read_p99_ms or 0)} ms"
-    return [
-        f"{line}; {load.stale:,} of the load's {load.reads:,} answers were stale" if load else line
-    ]
+    line = f"reads: {reads.reads_per_s:,.0f}/s"
+    if reads.read_p50_ms is not None:
+        where = "client" if load else "node"
+        line += f"; at the {where}, median {_ms(reads.read_p50_ms)} ms, p99 {_ms(reads.read_p99_ms or 0)} ms"
+    if load:
+        line += f"; {load.stale:,} of the load's {load.reads:,} answers were stale"
+    return [line]

@@ -16,31 +16,35 @@ OUT: Final = "already out:"
 
 def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
     """Say for each region who needs it, as in "the quorum needs"; "" if it may fail. Empty for an unknown system."""
-    if not (has_roles(frame) and is_plain(frame)) or not all(x.needs_majority for x in frame.parts):
+    if not (has_roles(frame) and is_plain(frame)) or not all(
+        part.needs_majority for part in frame.parts
+    ):
         return {}
     connected = set(frame.connected(group))
-    found = {}
-    healthy = {x for x in connected if frame.obstacle(x, group) is None}
-    for name, nodes in frame.hardware.by_region(x.node for x in frame.nodes).items():
-        rest = tuple(sorted(connected.difference(nodes)))
-        left = frame._connected(group, rest, rest)
+    needed_by = {}
+    healthy = {node for node in connected if frame.obstacle(node, group) is None}
+    for name, nodes in frame.hardware.by_region(
+        node_frame.node for node_frame in frame.nodes
+    ).items():
+        outside = tuple(sorted(connected.difference(nodes)))
+        remaining = frame._connected(group, outside, outside)
         if connected.isdisjoint(nodes):
-            found[name] = OUT
+            needed_by[name] = OUT
         elif set(frame.learners(group)).issuperset(nodes):
-            found[name] = _danger_to_logs(frame, healthy.difference(nodes))
-        elif spare_nodes(frame, group, left) < 0:
-            found[name] = "the quorum needs"
+            needed_by[name] = _danger_to_logs(frame, healthy.difference(nodes))
+        elif spare_nodes(frame, group, remaining) < 0:
+            needed_by[name] = "the quorum needs"
         elif frame.as_last_reported().leader(group) is None:
-            found[name] = "the election may need"
+            needed_by[name] = "the election may need"
         else:
-            found[name] = _danger_to_logs(frame, healthy.intersection(left))
-    return found
+            needed_by[name] = _danger_to_logs(frame, healthy.intersection(remaining))
+    return needed_by
 
 
-def outlook(found: Mapping[str, str]) -> str:
-    """Put `dangers` into one line."""
+def outlook(needed_by: Mapping[str, str]) -> str:
+    """Say in one line which regions may fail, and what needs the others. Takes the result of `dangers`."""
     by_reason: dict[str, list[str]] = {"": []}
-    for name, reason in found.items():
+    for name, reason in needed_by.items():
         by_reason.setdefault(reason, []).append(name)
     spare = by_reason.pop("")
     which = "one" if by_reason else "any one"
@@ -48,32 +52,50 @@ def outlook(found: Mapping[str, str]) -> str:
     return "; ".join([first, *(f"{why} {', '.join(names)}" for why, names in by_reason.items())])
 
 
-def _danger_to_logs(frame: ClusterFrame, left: Set[int]) -> str:
-    every = dict.fromkeys(x for report in reports(frame).values() for x in placed_sets(report))
-    for node_set, regions in every:
+def _danger_to_logs(frame: ClusterFrame, remaining: Set[int]) -> str:
+    """Return "log NAME needs" for the first distributed log that the remaining nodes cannot serve; else ""."""
+    node_sets = dict.fromkeys(
+        placed_set for report in reports(frame).values() for placed_set in placed_sets(report)
+    )
+    for node_set, regions in node_sets:
         placement = placement_of(node_set, regions)
         if node_set.is_open:
-            is_safe = placement.can_seal(left) and placement.can_read(left)
+            is_safe = placement.can_seal(remaining) and placement.can_read(remaining)
         else:
-            is_safe = _keeps_records(frame, placement, left)
-        if not is_safe or len(left) < node_set.nodes_min:
+            is_safe = _keeps_records(frame, placement, remaining)
+        if not is_safe or len(remaining) < node_set.nodes_min:
             return f"log {node_set.log} needs"
     return ""
 
 
-def _keeps_records(frame: ClusterFrame, placement: Placement, left: Set[int]) -> bool:
-    """Tell whether closed epochs stay readable. Only W copies are certain, and those of nodes that have repaired."""
-    how = placement.replication
-    logs = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
+def _keeps_records(frame: ClusterFrame, placement: Placement, remaining: Set[int]) -> bool:
+    """Tell whether the closed epochs of a log stay readable from the remaining nodes.
+
+    Each copyset needs a read quorum of certain copies. Certain are the write quorum's copies, less
+    one for each lost node, and the copies on nodes that have finished their repair.
+    """
+    write_quorum = placement.replication.w
+    read_quorum = placement.replication.r
+    logs = {
+        node_frame.node: node_frame.reported.dlog
+        for node_frame in frame.nodes
+        if node_frame.reported and node_frame.reported.dlog
+    }
     stored = {node: dict(report.copysets) for node, report in logs.items()}
     repaired = [
-        n for n, x in logs.items() if n in left and x.members and not (x.repairing or x.missing)
+        node
+        for node, report in logs.items()
+        if node in remaining and report.members and not (report.repairing or report.missing)
     ]
     copysets = set(placement.copysets)
-    if len(stored) == len(frame.nodes) and all(len(x) < ROWS_MAX for x in stored.values()):
-        copysets &= {copyset for own in stored.values() for copyset in own}
-    return all(
-        min(how.w, len(copyset)) - len(set(copyset) - left) >= how.r
-        or sum(node in copyset or copyset in stored[node] for node in repaired) >= how.r
-        for copyset in copysets
+    are_reports_complete = len(stored) == len(frame.nodes) and all(
+        len(counts) < ROWS_MAX for counts in stored.values()
     )
+    if are_reports_complete:  # then a copyset that no node reports has no records
+        copysets &= {copyset for counts in stored.values() for copyset in counts}
+    for copyset in copysets:
+        written_copies = min(write_quorum, len(copyset)) - len(set(copyset) - remaining)
+        repaired_copies = sum(node in copyset or copyset in stored[node] for node in repaired)
+        if max(written_copies, repaired_copies) < read_quorum:
+            return False
+    return True

@@ -16,34 +16,41 @@ _IF_LOST: Final = "raftdeck recover is needed only if their data is lost; "
 _PREFERRED: Final = ("resume", "start", "heal", None)
 
 
-def remedy(frame: ClusterFrame, part: NodeFrame) -> str | None:
+def remedy(frame: ClusterFrame, node_frame: NodeFrame) -> str | None:
     """Return the verb of `raftdeck node` that brings an absent node back. None: it refuses its files."""
-    if part.process.state.alive:
+    if node_frame.process.state.alive:
         return "resume"
-    if any(x.action.startswith("file-") and part.node in x.nodes for x in frame.faults):
+    if any(
+        fault.action.startswith("file-") and node_frame.node in fault.nodes
+        for fault in frame.faults
+    ):
         return "heal"
-    return None if part.process.exit_code in _REFUSALS else "start"
+    return None if node_frame.process.exit_code in _REFUSALS else "start"
 
 
 def advice(frame: ClusterFrame, away: Sequence[NodeFrame], count: int) -> str:
     """Say how to bring `count` of the absent nodes back. Those that are likeliest to work come first."""
-    hindered = {
-        node for x in frame.faults if x.action.startswith(("net-", "disk-")) for node in x.nodes
+    under_fault = {
+        node
+        for fault in frame.faults
+        if fault.action.startswith(("net-", "disk-"))
+        for node in fault.nodes
     }
 
-    def rank(part: NodeFrame) -> tuple[bool, bool, bool, int]:
-        verb = remedy(frame, part)
-        has_crashed = part.process.state is ProcessState.CRASHED
-        return verb is None, part.node in hindered, has_crashed, _PREFERRED.index(verb)
+    def rank(node_frame: NodeFrame) -> tuple[bool, bool, bool, int]:
+        """Return a sort key: the nodes that are likeliest to work again come first."""
+        verb = remedy(frame, node_frame)
+        has_crashed = node_frame.process.state is ProcessState.CRASHED
+        return verb is None, node_frame.node in under_fault, has_crashed, _PREFERRED.index(verb)
 
-    chosen: dict[str | None, list[str]] = {}
-    for part in sorted(away, key=rank)[:count]:
-        chosen.setdefault(remedy(frame, part), []).append(frame.names(part.node))
-    if refusing := chosen.get(None):
+    names_by_verb: dict[str | None, list[str]] = {}
+    for node_frame in sorted(away, key=rank)[:count]:
+        names_by_verb.setdefault(remedy(frame, node_frame), []).append(frame.names(node_frame.node))
+    if refusing := names_by_verb.get(None):
         return (
             f"too few nodes can start from their files; for the reason: raftdeck logs {refusing[0]};"
             " if the files are lost: raftdeck recover --help"
         )
-    commands = (f"raftdeck node {verb} {','.join(names)}" for verb, names in chosen.items())
-    lost = _IF_LOST if "start" in chosen and frame.kind.runs_raft else ""
+    commands = (f"raftdeck node {verb} {','.join(names)}" for verb, names in names_by_verb.items())
+    lost = _IF_LOST if "start" in names_by_verb and frame.kind.runs_raft else ""
     return f"{lost}next: {' && '.join(commands)}"

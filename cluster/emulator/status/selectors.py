@@ -38,23 +38,29 @@ class Selection:
 
 
 def _all(frame: status.frames.ClusterFrame) -> list[int]:
-    return [part.node for part in frame.nodes]
+    return [node_frame.node for node_frame in frame.nodes]
 
 
 def _in_state(*states: ProcessState) -> Callable[[status.frames.ClusterFrame], list[int]]:
-    return lambda frame: [part.node for part in frame.nodes if part.process.state in states]
+    """Return a function that selects the nodes whose process is in one of these states."""
+    return lambda frame: [
+        node_frame.node for node_frame in frame.nodes if node_frame.process.state in states
+    ]
 
 
 def _followers(frame: status.frames.ClusterFrame) -> list[int]:
+    """Return the running nodes of the serving part that neither lead nor are learners."""
     others = {*_leaders(frame.serving()), *frame.learners()}
     return [node for node in _UP(frame.serving()) if node not in others]
 
 
 def _leaders(frame: status.frames.ClusterFrame) -> list[int]:
+    """Return all leaders. Without any, `_leader` raises the error that says why."""
     return list(frame.leaders()) or [_leader(frame, 0)]
 
 
 def _majority(frame: status.frames.ClusterFrame) -> list[int]:
+    """Return the smallest majority: the voters with the lowest numbers."""
     learners = frame.learners()
     nodes = [node for node in _all(frame.serving()) if node not in learners]
     return nodes[: len(nodes) // 2 + 1]
@@ -119,7 +125,10 @@ def is_selector(term: str) -> bool:
         return True
     if match := _OF_PART.fullmatch(term):
         return match[2] in _WORDS
-    return any(x.fullmatch(term) for x in (_NODE, _PARTITION, _COORDINATOR)) or term in SELECTORS
+    return (
+        any(pattern.fullmatch(term) for pattern in (_NODE, _PARTITION, _COORDINATOR))
+        or term in SELECTORS
+    )
 
 
 def check_parts(text: str, parts: Sequence[Part]) -> None:
@@ -130,19 +139,26 @@ def check_parts(text: str, parts: Sequence[Part]) -> None:
 
 
 def regions_in(selectors: Sequence[str]) -> set[str]:
-    """Return the regions that selectors name for certain."""
+    """Return the regions that selectors name. "region:leader" and the like are left out: they may mean a part."""
     terms = (_REGION.fullmatch(term) for term in re.split(",-?", ",".join(selectors).lower()))
     return {found[1] for found in terms if found and found[1] not in _WORDS}
 
 
 def _region_in(term: str, parts: Sequence[Part]) -> str:
-    """Return the region that a selector names. A recipe's part that is called "region" keeps its selectors."""
-    if not (match := _REGION.fullmatch(term)):
+    """Return the region that a selector such as "region:eu" names; empty for any other selector.
+
+    If a recipe has a part that is called "region", then "region:leader" selects within that part.
+    """
+    match = _REGION.fullmatch(term)
+    if not match:
         return ""
-    return "" if match[1] in _WORDS and any(x.name == "region" for x in parts) else match[1]
+    name = match[1]
+    is_of_part = name in _WORDS and any(part.name == "region" for part in parts)
+    return "" if is_of_part else name
 
 
 def _of_region(frame: status.frames.ClusterFrame, name: str) -> list[int]:
+    """Return the nodes of a region. Raises `CommandError` if the region is unknown or empty."""
     hardware = frame.hardware
     if name not in hardware.regions:
         advice = (
@@ -187,9 +203,10 @@ def select(
     notes: list[str] = []
     frame = frame.as_last_reported()  # a leader whose status is late still leads
     for term in text.split(","):
-        found, note = _term(term.strip(), frame, candidates, seed)
+        found, note = _select_one(term.strip(), frame, candidates, seed)
         nodes.update(found)
-        notes += [note] if note else []
+        if note:
+            notes.append(note)
         if term.strip().lower().startswith(_BY_ROLE) and are_roles_inferred(frame):
             notes.append(
                 f"{term.strip()} is {frame.names.join(found)}, as {INFERRED} from the program's messages"
@@ -197,20 +214,20 @@ def select(
     return Selection(tuple(sorted(nodes)), tuple(notes))
 
 
-def _term(
+def _select_one(
     typed: str,
     frame: status.frames.ClusterFrame,
     candidates: tuple[int, ...] | None,
     seed: int | None,
 ) -> tuple[list[int], str]:
-    """Find the nodes for one selector."""
+    """Return the nodes for one selector, and a note for the user if the choice was random."""
     term = typed.lower()
     if any(part.name == term for part in frame.parts if part.name):
         term += ":all"
     if region := _region_in(term, frame.parts):
         return _of_region(frame, region), ""
     if match := _OF_PART.fullmatch(term):
-        return _within(frame, match[1], match[2], candidates, seed)
+        return _select_in_part(frame, match[1], match[2], candidates, seed)
     if match := _NODE.fullmatch(term):
         node = frame.names.number(match[1])
         if node in _all(frame):
@@ -235,23 +252,27 @@ def _term(
             raise CommandError(Exit.FAILED, f"selector {term!r}: there is no such node now")
         return found, ""
     raise CommandError(
-        Exit.USAGE, f"no node {term!r} in cluster {frame.name!r}; choose from: {_valid(frame)}"
+        Exit.USAGE,
+        f"no node {term!r} in cluster {frame.name!r}; choose from: {_valid_selectors(frame)}",
     )
 
 
-def _within(
+def _select_in_part(
     frame: status.frames.ClusterFrame,
     name: str,
     word: str,
     candidates: tuple[int, ...] | None,
     seed: int | None,
 ) -> tuple[list[int], str]:
+    """Return the nodes and the note for the selector `name:word`, where `name` is a part of the recipe."""
     part = part_named(frame.parts, name)
     if word not in _WORDS:
         raise UsageError(f"selector '{name}:{word}': there is no {word!r}{choices(word, _WORDS)}")
-    own = None if candidates is None else tuple(x for x in candidates if x in part.nodes)
+    candidates_in_part = (
+        None if candidates is None else tuple(node for node in candidates if node in part.nodes)
+    )
     try:
-        nodes, note = _term(word, frame.of_part(part), own, seed)
+        nodes, note = _select_one(word, frame.of_part(part), candidates_in_part, seed)
     except CommandError as error:
         text = str(error).replace(repr(word), repr(f"{name}:{word}"))
         raise CommandError(error.exit_code, text) from None
@@ -264,15 +285,17 @@ def _random(
     seed: int | None,
     term: str,
 ) -> tuple[list[int], str]:
+    """Pick one of the candidates (default: the running nodes), with a note that tells how to repeat the choice."""
     pool = sorted(_UP(frame) if candidates is None else candidates)
     if not pool:
         raise CommandError(Exit.FAILED, f"selector {term!r}: there is no node to choose from")
-    drawn_from = random.SystemRandom().randrange(1 << 32) if seed is None else seed
-    node = random.Random(drawn_from).choice(pool)
-    return [node], f"{term} picked {frame.names(node)} (--seed {drawn_from})"
+    used_seed = random.SystemRandom().randrange(1 << 32) if seed is None else seed
+    node = random.Random(used_seed).choice(pool)
+    return [node], f"{term} picked {frame.names(node)} (--seed {used_seed})"
 
 
 def _leader(frame: status.frames.ClusterFrame, group: int) -> int:
+    """Return the leader of a group. Raises `CommandError` with the reason if none is known."""
     from cluster.emulator.status.symbols import has_roles, why_leader_unknown
 
     if has_roles(frame) and (why := why_leader_unknown(frame, group)):
@@ -296,18 +319,21 @@ def _leader(frame: status.frames.ClusterFrame, group: int) -> int:
 
 
 def _partition_leader(frame: status.frames.ClusterFrame, log: str, number: str | None) -> int:
+    """Return the leader of a partition of a topic or log. Without `number`, the log must have only one."""
     from cluster.emulator.status import dlog, kafka
 
     if any(part.name == log for part in frame.parts) and not kafka.is_real(frame):
         raise UsageError(f"selector 'leader:{log}': write {log}:leader for the leader of this part")
     if frame.server:
-        if number is None and any(x.number for x in kafka.partitions(frame) if x.topic == log):
-            raise _several(log)
+        if number is None and any(
+            row.number for row in kafka.partitions(frame) if row.topic == log
+        ):
+            raise _several_partitions_error(log)
         return _of_real_kafka(lambda: kafka.leader_of(frame, log, int(number or 0)))
-    everything = dlog.partitions(frame)
-    rows = {row.number: row for row in everything if row.log == log}
-    if number is None and any(rows):
-        raise _several(log)
+    all_rows = dlog.partitions(frame)
+    rows = {row.number: row for row in all_rows if row.log == log}
+    if number is None and any(partition > 0 for partition in rows):
+        raise _several_partitions_error(log)
     row = rows.get(int(number or 0))
     name = f"{log}/{number or 0}"
     if row is not None:
@@ -316,19 +342,20 @@ def _partition_leader(frame: status.frames.ClusterFrame, log: str, number: str |
         if leader > 0:
             return leader
     total = max((report.total for report in dlog.reports(frame).values()), default=0)
-    if row is None and len(everything) >= total:
-        known = [f"{x.log}/{x.number}" for x in everything]
+    if row is None and len(all_rows) >= total:
+        known = [f"{row.log}/{row.number}" for row in all_rows]
         problem = f"there is no partition {name}{did_you_mean(name, known)}"
     else:
         problem = f"no node reports that it leads {name} at present"
     raise NoPartitionLeaderError(Exit.FAILED, f"{problem}; see: raftdeck dlog ls")
 
 
-def _several(log: str) -> UsageError:
+def _several_partitions_error(log: str) -> UsageError:
     return UsageError(f"{log} has several partitions; name one, as in leader:{log}/0")
 
 
 def _of_real_kafka(find: Callable[[], int]) -> int:
+    """Run a lookup in a real Kafka's metadata, and turn its `LookupError` into a command's error."""
     try:
         return find()
     except LookupError as error:
@@ -336,7 +363,10 @@ def _of_real_kafka(find: Callable[[], int]) -> int:
 
 
 def _coordinator(frame: status.frames.ClusterFrame, name: str) -> int:
-    """As in Kafka, every name has a coordinator, also before its first use."""
+    """Return the coordinator of a consumer group or transactional id.
+
+    As in Kafka, every name has a coordinator, also before its first use.
+    """
     from cluster.emulator.status.brokers import coordinator
     from cluster.emulator.status.kafka import coordinator_of
 
@@ -349,20 +379,18 @@ def _coordinator(frame: status.frames.ClusterFrame, name: str) -> int:
     return coordinator(name, able, frame.brokers)
 
 
-def _valid(frame: status.frames.ClusterFrame) -> str:
-    names = frame.names.join(_all(frame), ", ")
-    sets = ["leader", "leader:GROUP" if frame.groups > 1 else "leader:0"]
-    has_topics = frame.kind.runs_raft or any(x.server and x.server.kafka for x in frame.nodes)
-    of_kafka = ["leader:TOPIC/PARTITION", "coordinator:NAME"] if has_topics else []
-    return ", ".join(
-        [
-            names,
-            *sets,
-            *(name for name in _SETS if name != "leader" and (frame.parts or name != "leaders")),
-            "follower",
-            "random",
-            *of_kafka,
-            *(f"region:{name}" for name in frame.hardware.by_region(_all(frame))),
-            *(x for part in frame.parts if part.name for x in (part.name, f"{part.name}:leader")),
-        ]
-    )
+def _valid_selectors(frame: status.frames.ClusterFrame) -> str:
+    """List the selectors that work in this cluster, for an error message."""
+    valid = [frame.names.join(_all(frame), ", "), "leader"]
+    valid.append("leader:GROUP" if frame.groups > 1 else "leader:0")
+    valid += [name for name in _SETS if name != "leader" and (frame.parts or name != "leaders")]
+    valid += ["follower", "random"]
+    if frame.kind.runs_raft or any(
+        node_frame.server and node_frame.server.kafka for node_frame in frame.nodes
+    ):
+        valid += ["leader:TOPIC/PARTITION", "coordinator:NAME"]
+    valid += [f"region:{name}" for name in frame.hardware.by_region(_all(frame))]
+    for part in frame.parts:
+        if part.name:
+            valid += [part.name, f"{part.name}:leader"]
+    return ", ".join(valid)

@@ -25,11 +25,15 @@ _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied
 
 
 def user_document(frame: ClusterFrame) -> dict[str, Any]:
-    """Encode a frame for a user's JSON. What a real server has not reported is null."""
+    """Encode a frame for a user's JSON.
+
+    For real servers, every field that they do not report becomes null, so that a default is not
+    taken for a measurement.
+    """
     document = frame.encode()
     if not frame.kind.is_polled:
         return document
-    _keep(
+    _null_all_but(
         document["knobs"] or {},
         (
             "load",
@@ -49,30 +53,39 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
         for snapshot in filter(None, (node["snapshot"], node["last_snapshot"])):
             known = snapshot["server"]["known"] if snapshot["server"] else ()
             groups += [(group, known) for group in snapshot["groups"]]
-            _keep(snapshot["wal"], WAL_FIELDS if "wal" in known else ())
-            _keep(snapshot, _OF_HOSTS)
+            _null_all_but(snapshot["wal"], WAL_FIELDS if "wal" in known else ())
+            _null_all_but(snapshot, _OF_HOSTS)
         for group, known in groups:
-            _keep(group, ("group", "role", "voters", *known))
-        has_wal = "wal" in ((node["snapshot"] or {}).get("server") or {}).get("known", ())
-        _keep(node["rates"] or {}, ("file_bytes_per_s", "disk", *(_RATES if has_wal else ())))
+            _null_all_but(group, ("group", "role", "voters", *known))
+        server = node["snapshot"] and node["snapshot"]["server"]
+        has_wal = server and "wal" in server["known"]
+        _null_all_but(
+            node["rates"] or {}, ("file_bytes_per_s", "disk", *(_RATES if has_wal else ()))
+        )
     return document
 
 
-def _keep(table: dict[str, Any], names: Collection[str]) -> None:
+def _null_all_but(table: dict[str, Any], names: Collection[str]) -> None:
+    """Set every value of a table to None, except those of `names`."""
     table.update(dict.fromkeys(table.keys() - names))
 
 
 def title_of(frame: ClusterFrame) -> str:
     """Return the name of the server, with its version if that is known."""
-    if frame.parts[1:]:  # a version belongs to one part
+    if len(frame.parts) > 1:  # a version belongs to one part
         return frame.server
-    versions = sorted({part.server.version for part in frame.nodes if part.server} - {""})
+    versions = sorted(
+        {node_frame.server.version for node_frame in frame.nodes if node_frame.server} - {""}
+    )
     return " ".join([frame.server, *versions])
 
 
 def has_packets(frame: ClusterFrame) -> bool:
     """Tell whether the nodes are on the packet switch."""
-    return any(x.reported and x.reported.server and x.reported.server.packets for x in frame.nodes)
+    return any(
+        node_frame.reported and node_frame.reported.server and node_frame.reported.server.packets
+        for node_frame in frame.nodes
+    )
 
 
 def has_traffic(frame: ClusterFrame) -> bool:
@@ -81,57 +94,67 @@ def has_traffic(frame: ClusterFrame) -> bool:
 
 
 def reports_wal(frame: ClusterFrame) -> bool:
-    """Tell whether any server reports the figures of its log."""
-    servers = (part.reported.server for part in frame.nodes if part.reported)
+    """Tell whether any server reports the metrics of its log."""
+    servers = (node_frame.reported.server for node_frame in frame.nodes if node_frame.reported)
     return any(server and "wal" in server.known for server in servers)
 
 
 def reports_roles(frame: ClusterFrame) -> bool:
     """Tell whether any server, dead or alive, has a role or is asked for one."""
-    return any(x.last_group() or (x.server and x.server.has_roles) for x in frame.nodes)
+    return any(
+        node_frame.last_group() or (node_frame.server and node_frame.server.has_roles)
+        for node_frame in frame.nodes
+    )
 
 
 def reports_figure(frame: ClusterFrame, name: str) -> bool:
-    """Tell whether any server, dead or alive, has reported a figure such as "term"."""
-    return any(part.figure(name) is not None for part in frame.nodes)
+    """Tell whether any server, dead or alive, has reported a metric such as "term"."""
+    return any(node_frame.figure(name) is not None for node_frame in frame.nodes)
 
 
-def is_ready(part: NodeFrame) -> bool:
+def is_ready(node_frame: NodeFrame) -> bool:
     """Tell whether a server has passed its check of readiness."""
-    return part.server is not None and part.server.ready
+    return node_frame.server is not None and node_frame.server.ready
 
 
 def why_not_ready(frame: ClusterFrame) -> tuple[int, str] | None:
-    """Return a node for which `up` still waits, and the reason. Dead nodes do not count."""
-    alive = [part for part in frame.nodes if part.process.state.alive]
-    for part in alive:
+    """Return a node for which `raftdeck up` still waits, and the reason; None if all are ready. Dead nodes do not count."""
+    alive = [node_frame for node_frame in frame.nodes if node_frame.process.state.alive]
+    for node_frame in alive:
         if (
-            part.server is None
-            or not part.server.ready
-            or (part.server.has_roles and not part.group())
+            node_frame.server is None
+            or not node_frame.server.ready
+            or (node_frame.server.has_roles and not node_frame.group())
         ):
-            problem = part.server.problem if part.server else "its host does not answer"
-            return part.node, f"{frame.names(part.node)} is not ready: {problem}".removesuffix(": ")
+            problem = node_frame.server.problem if node_frame.server else "its host does not answer"
+            return (
+                node_frame.node,
+                f"{frame.names(node_frame.node)} is not ready: {problem}".removesuffix(": "),
+            )
     return next(filter(None, map(_why_not_led, frame.by_part())), None)
 
 
-def _why_not_led(own: ClusterFrame) -> tuple[int, str] | None:
+def _why_not_led(part_frame: ClusterFrame) -> tuple[int, str] | None:
     """Return a node and the reason if the leaders of one part are not settled."""
-    waiting = [
-        x.node for x in own.nodes if x.process.state.alive and x.server and x.server.has_roles
+    with_roles = [
+        node_frame.node
+        for node_frame in part_frame.nodes
+        if node_frame.process.state.alive and node_frame.server and node_frame.server.has_roles
     ]
-    if not waiting:
+    if not with_roles:
         return None
-    place = f"in {name}, " if (name := part_of(own, waiting[0])) else ""
-    if not (leaders := own.leaders()):
-        return waiting[0], f"{place}no node reports that it leads"
-    if nodes := rivals(own):
+    place = f"in {name}, " if (name := part_of(part_frame, with_roles[0])) else ""
+    if not (leaders := part_frame.leaders()):
+        return with_roles[0], f"{place}no node reports that it leads"
+    if nodes := rivals(part_frame):
         advice = "check the recipe's list of peers, or `leaders` in its [role]"
-        ousted = next(node for node in nodes if node != own.leader())
-        return ousted, f"{place}{claims(own, nodes)}; {advice}"
-    if missing_leaders(own):
-        late = next((node for node in waiting if node not in leaders), waiting[0])
-        return late, f"{place}only {leadership(own)}"
-    if strays := set(waiting) - set(own.following()):
-        return min(strays), f"{own.names(min(strays))} does not follow the leader"
+        ousted = next(node for node in nodes if node != part_frame.leader())
+        return ousted, f"{place}{claims(part_frame, nodes)}; {advice}"
+    if missing_leaders(part_frame):
+        lacking = next((node for node in with_roles if node not in leaders), with_roles[0])
+        return lacking, f"{place}only {leadership(part_frame)}"
+    if not_following := set(with_roles) - set(part_frame.following()):
+        return min(
+            not_following
+        ), f"{part_frame.names(min(not_following))} does not follow the leader"
     return None

@@ -6,15 +6,15 @@ from statistics import fmean, median_low
 from typing import Final, Literal, NamedTuple
 
 SAME: Final = 1.15
-"""Figures vary by this factor without any change."""
+"""Results vary by this factor without any change."""
 SURE: Final = 2.0
 """After a short or disturbed measurement, only a difference of this factor is reported."""
 SATURATED: Final = 0.9
 """With this share of all cores busy, processes wait for a core."""
 DISTURBED: Final = 0.25
-"""If other programs take this share of a saturated machine, their ups and downs move the figures."""
+"""If other programs take this share of a saturated machine, their ups and downs move the results."""
 BEHIND: Final = 0.3
-"""Figures are the host's if it did not keep up with emulated hardware for this share of their time."""
+"""The host limits the results if it did not keep up with emulated hardware for this share of their time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +52,10 @@ class MachineLoad:
     @property
     def warning(self) -> str:
         """What a reader of the results must know; empty if the machine has spare capacity."""
-        if self.is_behind or self.is_hidden:
-            return "" if self.is_hidden else "computer too slow: it limits the results"
+        if self.is_hidden:
+            return ""
+        if self.is_behind:
+            return "computer too slow: it limits the results"
         if self.is_disturbed:
             return f"machine saturated: other programs use {self.others:.0%}"
         return "machine saturated: CPU limits the results" if self.is_saturated else ""
@@ -63,12 +65,12 @@ def mean_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
     """Return the mean of the known loads."""
     if not (known := [load for load in loads if load]):
         return None
-    behind = [x.behind for x in known if x.behind is not None]
+    behind = [load.behind for load in known if load.behind is not None]
     return MachineLoad(
-        fmean(x.busy for x in known),
-        fmean(x.others for x in known),
+        fmean(load.busy for load in known),
+        fmean(load.others for load in known),
         behind=fmean(behind) if behind else None,
-        is_judged=fmean(x.is_judged for x in known) > 1 - BEHIND,
+        is_judged=fmean(load.is_judged for load in known) > 1 - BEHIND,
     )
 
 
@@ -77,7 +79,13 @@ def worst_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
     known = [load for load in loads if load]
     return max(
         known,
-        key=lambda x: (bool(x.warning), x.behind or 0, x.is_saturated, x.others, x.busy),
+        key=lambda load: (
+            bool(load.warning),
+            load.behind or 0,
+            load.is_saturated,
+            load.others,
+            load.busy,
+        ),
         default=None,
     )
 
@@ -107,14 +115,19 @@ class Difference(NamedTuple):
 
 
 def compare(before: Spread | None, after: Spread | None, least: float = SAME) -> Difference:
-    """Compare two measurements. A difference below the factor `least` is "unsure"."""
+    """Compare two measurements of one metric.
+
+    The outcome is "idle" without values, "same" if the medians are close and the spreads narrow,
+    "noise" if the spreads could hide or explain a difference, "unsure" for a factor below `least`,
+    and else "differs".
+    """
     if before is None or after is None or not (before.median and after.median):
         return Difference("idle")
     ratio = after.median / before.median
-    times = max(ratio, 1 / ratio)
-    if times < SAME:  # wide spreads could hide a difference
+    factor = max(ratio, 1 / ratio)
+    if factor < SAME:  # wide spreads could hide a difference
         is_narrow = max(before.high, after.high) < SURE * min(before.low, after.low)
         return Difference("same" if is_narrow else "noise")
     if before.low <= after.high and after.low <= before.high:
         return Difference("noise")
-    return Difference("unsure") if times < least else Difference("differs", ratio)
+    return Difference("unsure") if factor < least else Difference("differs", ratio)

@@ -29,10 +29,13 @@ class Stretch(NamedTuple):
 
 def stretch_of(frame: ClusterFrame) -> Stretch | None:
     """Return the longest stretched timeout; None if none is worth a notice."""
-    found = (
-        Stretch(x.election_timeout_ns // 10**6, x.election_timeout_set_ns // 10**6, part.node)
-        for part in frame.nodes
-        if part.fresh and (x := part.snapshot)
-        if 0 < NOTICED * x.election_timeout_set_ns <= x.election_timeout_ns
-    )
-    return max(found, default=None)
+    stretches = []
+    for node_frame in frame.nodes:
+        snapshot = node_frame.snapshot
+        if not node_frame.fresh or snapshot is None:
+            continue
+        used_ns = snapshot.election_timeout_ns
+        set_ns = snapshot.election_timeout_set_ns
+        if set_ns > 0 and used_ns >= NOTICED * set_ns:
+            stretches.append(Stretch(used_ns // 10**6, set_ns // 10**6, node_frame.node))
+    return max(stretches, default=None)

@@ -81,7 +81,7 @@ class SweepPoint(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sweep:
-    """The values of one knob, measured in alternating runs."""
+    """The values of one knob, measured in alternating runs. One run at one value is a *turn*."""
 
     number: int
     knob: str
@@ -103,18 +103,23 @@ class Sweep:
     @property
     def machine(self) -> MachineLoad | None:
         """The load of the machine, at the value at which it was worst."""
-        return worst_load(mean_load(x.machine for x in self._at(value)) for value in self.values)
+        return worst_load(
+            mean_load(turn.machine for turn in self._turns_at(value)) for value in self.values
+        )
 
     @property
     def is_emulated(self) -> bool:
         """Whether any run used emulated hardware."""
-        return any(x.machine and x.machine.behind is not None for x in self.turns)
+        return any(turn.machine and turn.machine.behind is not None for turn in self.turns)
 
     @property
     def host_limited(self) -> tuple[bool | int | float | str, ...]:
         """The values at which this computer did not keep up with emulated hardware."""
-        loads = {value: mean_load(x.machine for x in self._at(value)) for value in self.values}
-        return tuple(value for value, x in loads.items() if x and x.is_behind)
+        loads = {
+            value: mean_load(turn.machine for turn in self._turns_at(value))
+            for value in self.values
+        }
+        return tuple(value for value, load in loads.items() if load and load.is_behind)
 
     @property
     def unsteady(self) -> str:
@@ -122,20 +127,26 @@ class Sweep:
         if values := [turn.value for turn in self.turns if turn.is_overloaded]:
             where = f"in {len(values)} of {len(self.turns)} runs"
             if self.knob == "rate":
-                where = f"at {', '.join(f'{x:g}/s' for x in dict.fromkeys(values))}"
+                where = f"at {', '.join(f'{rate:g}/s' for rate in dict.fromkeys(values))}"
             return f"overloaded {where}"
         count = sum(turn.is_steady is False for turn in self.turns)
         return f"the rate was not steady in {count} of {len(self.turns)} runs" if count else ""
 
     def curve(self, figure: FigureName = "writes_per_s") -> list[SweepPoint]:
         """Return a metric's median and spread at each value, and how it differs from the first value."""
-        spreads = [spread_of(getattr(x, figure) for x in self._at(value)) for value in self.values]
-        is_brief = len(self.turns) < ROUNDS * len(self.values)
-        least = SURE if is_brief or ((load := self.machine) and load.is_disturbed) else SAME
-        return [
-            SweepPoint(value, spread, compare(spreads[0], spread, least) if at and spread else None)
-            for at, (value, spread) in enumerate(zip(self.values, spreads, strict=True))
+        spreads = [
+            spread_of(getattr(turn, figure) for turn in self._turns_at(value))
+            for value in self.values
         ]
+        is_brief = len(self.turns) < ROUNDS * len(self.values)
+        machine = self.machine
+        is_disturbed = machine is not None and machine.is_disturbed
+        least_factor = SURE if is_brief or is_disturbed else SAME
+        points = []
+        for index, (value, spread) in enumerate(zip(self.values, spreads, strict=True)):
+            difference = compare(spreads[0], spread, least_factor) if index > 0 and spread else None
+            points.append(SweepPoint(value, spread, difference))
+        return points
 
     @property
     def is_of_open_loop(self) -> bool:
@@ -144,28 +155,33 @@ class Sweep:
 
     def throughputs(self) -> list[float | None]:
         """Return the median writes per second at each value."""
-        return [x.spread.median if x.spread else None for x in self.curve()]
+        return [point.spread.median if point.spread else None for point in self.curve()]
 
     def encode(self) -> dict[str, Any]:
         """Return the JSON document of `raftdeck tune --sweep --json`."""
-        load = self.machine
-        return (
-            {"schema": SWEEP_SCHEMA}
-            | asdict(self)
-            | {
-                "emulated": self.is_emulated,
-                "host_limited": self.host_limited,
-                "curves": {name: [*map(_encoded, self.curve(name))] for name in FIGURE_NAMES},
-                "machine": load
-                and asdict(load) | {"saturated": load.is_saturated, "disturbed": load.is_disturbed},
+        machine = None
+        if load := self.machine:
+            machine = asdict(load) | {
+                "saturated": load.is_saturated,
+                "disturbed": load.is_disturbed,
             }
-        )
+        return {
+            "schema": SWEEP_SCHEMA,
+            **asdict(self),
+            "emulated": self.is_emulated,
+            "host_limited": self.host_limited,
+            "curves": {name: [*map(_encoded, self.curve(name))] for name in FIGURE_NAMES},
+            "machine": machine,
+        }
 
-    def _at(self, value: object) -> list[SweepTurn]:
+    def _turns_at(self, value: object) -> list[SweepTurn]:
         return [turn for turn in self.turns if turn.value == value]
 
 
 def _encoded(point: SweepPoint) -> dict[str, Any]:
+    """Return a point as one flat JSON object, with null for what is unknown."""
     spread = point.spread._asdict() if point.spread else dict.fromkeys(Spread._fields)
-    found = point.difference._asdict() if point.difference else dict.fromkeys(Difference._fields)
-    return {"value": point.value} | spread | found
+    difference = (
+        point.difference._asdict() if point.difference else dict.fromkeys(Difference._fields)
+    )
+    return {"value": point.value} | spread | difference

@@ -1,5 +1,7 @@
 """The one alphabet: a sign and a word for each state of a node, and a sign for each kind of event.
 
+A node's *standing* is its state as shown: a sign, a word and a colour.
+
 Status tables, the dashboard and replays take their signs from here. A word in capitals is a state that is
 not normal. Every sign has one ASCII character that replaces it where only ASCII can be shown, and in the
 columns of a replay (`cluster.emulator.status.narrator`).
@@ -33,93 +35,29 @@ def _slope(bits: int) -> str:
     """Return the ASCII character that is most like a piece of a line in Braille dots."""
     if bits.bit_count() == 1:
         return " "
-    is_high = bits & 0b00011011
-    is_low = bits & 0b11100100
-    return ":" if bits.bit_count() > 2 else "-" if is_high and is_low else "'" if is_high else "."
+    has_upper_dot = bits & 0b00011011
+    has_lower_dot = bits & 0b11100100
+    if bits.bit_count() > 2:
+        return ":"
+    if has_upper_dot and has_lower_dot:
+        return "-"
+    return "'" if has_upper_dot else "."
 
 
-def _table() -> dict[int, str]:
-    pairs = {
-        "▲": "^",
-        "○": "o",
-        "◐": "v",
-        "◌": ",",
-        "‖": "=",
-        "✖": "x",
-        "↻": "r",
-        "⇣": "s",
-        "■": "#",
-        "□": "_",
-        "–": "-",
-        "┃": "|",
-        "│": "|",
-        "─": "-",
-        "┌": "+",
-        "┐": "+",
-        "└": "+",
-        "┘": "+",
-        "├": "|",
-        "┤": "|",
-        "╳": "X",
-        "┄": ".",
-        "▸": ">",
-        "▏": ".",
-        "▎": ".",
-        "▍": ":",
-        "▌": ":",
-        "▋": "=",
-        "▊": "=",
-        "▉": "#",
-        "█": "#",
-        "▇": "%",
-        "▆": "*",
-        "▅": "+",
-        "▄": "=",
-        "▃": "-",
-        "▂": ":",
-        "▁": ".",
-        "░": ".",
-        "▓": "%",
-        "·": ".",
-        "…": "~",
-        "→": ">",
-        "←": "<",
-        "↑": "^",
-        "↓": "v",
-        "●": "*",
-        "•": "o",
-        "✓": "Y",
-        "≤": "<",
-        "◆": "*",
-        "≥": ">",
-        "µ": "u",
-        "×": "x",
-        "╭": "+",
-        "╮": "+",
-        "╰": "+",
-        "╯": "+",
-        "┬": "+",
-        "┴": "+",
-        "┼": "+",
-        "━": "=",
-        "╌": "-",
-        "┊": ":",
-        "╎": ":",
-        "═": "=",
-        "║": "|",
-        "╔": "+",
-        "╗": "+",
-        "╚": "+",
-        "╝": "+",
-        "▀": "=",
-        "▐": ":",
-    }
-    pairs |= {"↘": ">", "↗": ">", "↙": "<", "↖": "<", "►": ">", "◄": "<", "▼": "v"}
-    dots = {BRAILLE + bits: _slope(bits) for bits in range(1, 256)}
-    return {ord(sign): plain for sign, plain in pairs.items()} | dots
+_ASCII_OF_SIGN: Final = {
+    "▲": "^", "○": "o", "◐": "v", "◌": ",", "‖": "=", "✖": "x", "↻": "r", "⇣": "s", "■": "#", "□": "_",
+    "–": "-", "┃": "|", "│": "|", "─": "-", "┌": "+", "┐": "+", "└": "+", "┘": "+", "├": "|", "┤": "|",
+    "╳": "X", "┄": ".", "▸": ">", "▏": ".", "▎": ".", "▍": ":", "▌": ":", "▋": "=", "▊": "=", "▉": "#",
+    "█": "#", "▇": "%", "▆": "*", "▅": "+", "▄": "=", "▃": "-", "▂": ":", "▁": ".", "░": ".", "▓": "%",
+    "·": ".", "…": "~", "→": ">", "←": "<", "↑": "^", "↓": "v", "●": "*", "•": "o", "✓": "Y", "≤": "<",
+    "◆": "*", "≥": ">", "µ": "u", "×": "x", "╭": "+", "╮": "+", "╰": "+", "╯": "+", "┬": "+", "┴": "+",
+    "┼": "+", "━": "=", "╌": "-", "┊": ":", "╎": ":", "═": "=", "║": "|", "╔": "+", "╗": "+", "╚": "+",
+    "╝": "+", "▀": "=", "▐": ":", "↘": ">", "↗": ">", "↙": "<", "↖": "<", "►": ">", "◄": "<", "▼": "v",
+}  # fmt: skip
+_ASCII_OF_DOTS: Final = {BRAILLE + bits: _slope(bits) for bits in range(1, 256)}
 
 
-ASCII: Final = _table()
+ASCII: Final = {ord(sign): plain for sign, plain in _ASCII_OF_SIGN.items()} | _ASCII_OF_DOTS
 """Every sign that is drawn, and the ASCII character that replaces it."""
 
 
@@ -147,7 +85,9 @@ class Standing(NamedTuple):
         """One of Raft's three roles. A node that reports none has the state of its process, such as KILLED."""
         if self.word == "DEPOSED":
             return "leader"
-        return self.word if self.word == RUNNING.word else _ROLE_OF_SIGN.get(self.sign, self.word)
+        if self.word == RUNNING.word:
+            return self.word
+        return _ROLE_OF_SIGN.get(self.sign, self.word)
 
     @property
     def note(self) -> str:
@@ -264,13 +204,16 @@ def ending(process: ProcessTruth) -> str:
 
 
 def votes_needed(votes: int, quorum: int, room: int = 80) -> str:
-    """Say how far a candidate has come: "has 1 vote, needs 2", or less of that in a narrow `room`."""
-    have = f"{votes} of {quorum}"
-    whole = f"has {votes} {'vote' if votes == 1 else 'votes'}, needs {quorum}"
-    return next(
-        (x for x in (whole, f"has {votes}, needs {quorum}", f"{have} votes") if len(x) <= room),
-        have,
-    )
+    """Say how far a candidate has come: "has 1 vote, needs 2", or a shorter form that fits into `room` characters."""
+    noun = "vote" if votes == 1 else "votes"
+    for text in (
+        f"has {votes} {noun}, needs {quorum}",
+        f"has {votes}, needs {quorum}",
+        f"{votes} of {quorum} votes",
+    ):
+        if len(text) <= room:
+            return text
+    return f"{votes} of {quorum}"
 
 
 def why_leader_unknown(frame: ClusterFrame, group: int) -> str:
@@ -289,76 +232,84 @@ def in_term(term: int) -> str:
 def has_roles(frame: ClusterFrame) -> bool:
     """Tell whether leaders and quorums mean something. A user's program shows that in a status or its messages."""
     return frame.kind.runs_raft or any(
-        part.group() or (part.server and part.server.has_roles) for part in frame.nodes
+        node_frame.group() or (node_frame.server and node_frame.server.has_roles)
+        for node_frame in frame.nodes
     )
 
 
 def are_roles_inferred(frame: ClusterFrame) -> bool:
     """Tell whether roles and terms are guesses from a program's messages. Whatever shows them says `INFERRED`."""
-    return any(part.reported and part.reported.is_inferred for part in frame.nodes)
+    return any(
+        node_frame.reported and node_frame.reported.is_inferred for node_frame in frame.nodes
+    )
 
 
 def without_guesses(frame: ClusterFrame) -> ClusterFrame:
-    """Return the frame with only the roles that nodes have reported. A verdict may rest on no others."""
+    """Return the frame without inferred roles, because a test's verdict may rest only on reported ones."""
     if not are_roles_inferred(frame):
         return frame
     return replace(frame, nodes=tuple(map(_as_reported, frame.nodes)))
 
 
-def _as_reported(part: NodeFrame) -> NodeFrame:
-    if part.reported is None or not part.reported.is_inferred:
-        return part
-    snapshot = part.snapshot and replace(part.snapshot, groups=(), is_inferred=False)
-    return replace(part, snapshot=snapshot, last_groups=())
+def _as_reported(node_frame: NodeFrame) -> NodeFrame:
+    """Return the node without the roles that were inferred from its messages."""
+    if node_frame.reported is None or not node_frame.reported.is_inferred:
+        return node_frame
+    snapshot = node_frame.snapshot and replace(node_frame.snapshot, groups=(), is_inferred=False)
+    return replace(node_frame, snapshot=snapshot, last_groups=())
 
 
 def why_no_roles(frame: ClusterFrame) -> str:
-    """Return what a headline says if not `has_roles`."""
+    """Return what a headline says in place of the leader, if the nodes have no roles."""
     return frame.kind.words.no_roles
 
 
 def highest(frame: ClusterFrame, figure: str, group: int) -> int | None:
     """Return the highest term or commit index of the living nodes; None if none reports one."""
-    values = (part.figure(figure, group) for part in frame.nodes if part.snapshot)
+    values = (node_frame.figure(figure, group) for node_frame in frame.nodes if node_frame.snapshot)
     return max((value for value in values if value is not None), default=None)
 
 
 def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     """Return the state of every node in a group: first by its process, then by its own status."""
-    if frame.parts[1:]:
-        return {node: x for own in frame.by_part() for node, x in standings(own, group).items()}
+    by_node: dict[int, Standing] = {}
+    if len(frame.parts) > 1:
+        for part_frame in frame.by_part():
+            by_node |= standings(part_frame, group)
+        return by_node
     leader = frame.leader(group)
     leaders = frame.leaders(group)
-    found = {
-        part.node: _without_role(part)
-        if not frame.kind.runs_raft and part.fresh and part.group(group) is None
-        else _standing(
-            part,
-            group,
-            part.node if part.node in leaders else leader,
-            frame.obstacle(part.node, group),
-        )
-        for part in frame.nodes
-    }
-    found |= {x: LEARNER for x in frame.learners(group) if found.get(x) == ROLES["follower"]}
+    for node_frame in frame.nodes:
+        if not frame.kind.runs_raft and node_frame.fresh and node_frame.group(group) is None:
+            by_node[node_frame.node] = _without_role(node_frame)
+        else:
+            its_leader = node_frame.node if node_frame.node in leaders else leader
+            by_node[node_frame.node] = _standing(
+                node_frame, group, its_leader, frame.obstacle(node_frame.node, group)
+            )
+    for node in frame.learners(group):
+        if by_node.get(node) == ROLES["follower"]:
+            by_node[node] = LEARNER
     for node in frame.late(group):
         word = f"LATE {_age(frame.node(node).snapshot_age_ms or 0)}"
-        found[node] = (
-            ROLES["leader"]._replace(word=word) if node == leader else Standing("?", word, "stale")
-        )
+        if node == leader:
+            by_node[node] = ROLES["leader"]._replace(word=word)
+        else:
+            by_node[node] = Standing("?", word, "stale")
     if frame.is_leader_unknown(group):
-        found |= {
-            n: x._replace(word="NO CONTACT") for n, x in found.items() if x.word == _NO_LEADER
-        }
-    return found
+        for node, standing in by_node.items():
+            if standing.word == _NO_LEADER:
+                by_node[node] = standing._replace(word="NO CONTACT")
+    return by_node
 
 
-def _without_role(part: NodeFrame) -> Standing:
-    if part.server is None or (part.server.ready and not part.server.has_roles):
+def _without_role(node_frame: NodeFrame) -> Standing:
+    """Return the standing of a running program or server that reports no role."""
+    if node_frame.server is None or (node_frame.server.ready and not node_frame.server.has_roles):
         return RUNNING
-    if part.server.is_failing:
+    if node_frame.server.is_failing:
         return NOT_READY
-    return Standing("?", "SILENT", "stale") if has_started(part.server) else STARTING
+    return Standing("?", "SILENT", "stale") if has_started(node_frame.server) else STARTING
 
 
 def has_started(server: ServerSnapshot) -> bool:
@@ -367,23 +318,25 @@ def has_started(server: ServerSnapshot) -> bool:
 
 
 def _standing(
-    part: NodeFrame, group: int, leader: int | None, obstacle: Obstacle | None
+    node_frame: NodeFrame, group: int, leader: int | None, obstacle: Obstacle | None
 ) -> Standing:
-    if part.process.state in PROCESSES:
-        return process_standing(part.process)
-    if part.snapshot is None:
+    """Return the standing of one node: by its process, then by the age of its status, then by its role."""
+    if node_frame.process.state in PROCESSES:
+        return process_standing(node_frame.process)
+    if node_frame.snapshot is None:
         return STARTING
-    if not part.fresh:
-        return Standing("?", f"SILENT {_age(part.snapshot_age_ms or 0)}", "stale")
-    state = part.group(group)
+    if not node_frame.fresh:
+        return Standing("?", f"SILENT {_age(node_frame.snapshot_age_ms or 0)}", "stale")
+    state = node_frame.group(group)
     if state is None:
         return Standing("–", "no group", "dim")
-    if state.role == "follower" and leader is not None and not part.knows("leader"):
+    if state.role == "follower" and leader is not None and not node_frame.knows("leader"):
         return ROLES[state.role]
-    return _role(part.node, state, leader, obstacle)
+    return _role(node_frame.node, state, leader, obstacle)
 
 
 def _age(ms: int) -> str:
+    """Format an age briefly: "12s", or "3m" from 100 s on."""
     seconds = ms // 1000
     return f"{seconds}s" if seconds < 100 else f"{seconds // 60}m"
 
@@ -391,11 +344,13 @@ def _age(ms: int) -> str:
 def _role(
     node: int, state: GroupSnapshot, leader: int | None, obstacle: Obstacle | None
 ) -> Standing:
+    """Return the standing of a node with a fresh status: its role, or a warning that takes the role's place."""
     role = ROLES[state.role]
     if state.role == "leader" and node != leader:
         return Standing(role.sign, "DEPOSED", "warn")
     if obstacle is not None:
-        return Standing(OBSTACLES[obstacle].sign or role.sign, *OBSTACLES[obstacle][1:])
+        warning = OBSTACLES[obstacle]
+        return Standing(warning.sign or role.sign, warning.word, warning.style)
     if state.role != "follower" or state.leader:
         return role
     return Standing(role.sign, _NO_LEADER if leader is None else "NO CONTACT", "warn")

@@ -69,7 +69,9 @@ def missing_brokers(frame: ClusterFrame) -> list[str]:
     """Name the silent and the fenced brokers."""
     if (sessions := frame.brokers) is None:
         return []
-    fenced = tuple(x.node for x in frame.nodes if x.node not in sessions.registered)
+    fenced = tuple(
+        node_frame.node for node_frame in frame.nodes if node_frame.node not in sessions.registered
+    )
     kinds = {"silent, but not fenced yet": sessions.silent, "fenced": fenced}
     return [f"{kind}: {frame.names.join(nodes, ', ')}" for kind, nodes in kinds.items() if nodes]
 
@@ -81,52 +83,61 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     state = None if leader is None else frame.node(leader).group(group)
     total = counted(nodes, "node")
     if not is_plain(frame):
-        words = summary(frame)
+        text = summary(frame)
     elif not has_roles(frame):
-        words = f"{sum(part.fresh for part in frame.nodes)} of {total} up, {why_no_roles(frame)}"
+        text = f"{sum(node_frame.fresh for node_frame in frame.nodes)} of {total} up, {why_no_roles(frame)}"
     elif frame.is_leader_unknown(group):
-        words = "the leader is unknown"
+        text = "the leader is unknown"
     elif leader is None or state is None:
-        words = f"{len(frame.reachable(group))} of {total} up, no leader"
+        text = f"{len(frame.reachable(group))} of {total} up, no leader"
     else:
         healthy = len(frame.healthy(group))
-        words = f"{healthy} of {total} healthy, {frame.names(leader)} leads{in_term(state.term)}"
+        text = f"{healthy} of {total} healthy, {frame.names(leader)} leads{in_term(state.term)}"
         if frame.is_leader_cut_off(group):
-            words += " but is cut off from a majority"
-        if unled := leaderless_groups(frame):
-            words += f"; no leader in {len(unled)} of {frame.groups} groups"
+            text += " but is cut off from a majority"
+        if leaderless := leaderless_groups(frame):
+            text += f"; no leader in {len(leaderless)} of {frame.groups} groups"
     if late := frame.late(group):
-        words += f"; no recent status from {frame.names.join(late, ' ')}"
+        text += f"; no recent status from {frame.names.join(late, ' ')}"
     if are_roles_inferred(frame):
-        words += f" ({INFERRED} from messages)"
+        text += f" ({INFERRED} from messages)"
     if is_plain(frame) and has_roles(frame) and frame.lacks_quorum(group):
         deciding = frame.deciding(group)
         needed = frame.quorum(group)
         among = f"{needed} of {frame.names.join(deciding, ' ')}"
         which = counted(needed, "node") if len(deciding) == nodes else among
-        words += f"; NO QUORUM: {which} {'is' if needed == 1 else 'are'} needed"
-    if failing := [x.node for x in frame.nodes if x.fresh and x.server and x.server.is_failing]:
-        words += f"; NOT READY: {frame.names.join(failing, ' ')}"
+        verb = "is" if needed == 1 else "are"
+        text += f"; NO QUORUM: {which} {verb} needed"
+    if failing := [
+        node_frame.node
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.server and node_frame.server.is_failing
+    ]:
+        text += f"; NOT READY: {frame.names.join(failing, ' ')}"
     if learners := frame.learners(group):
-        words += f"; learners: {frame.names.join(learners, ' ')}"
+        text += f"; learners: {frame.names.join(learners, ' ')}"
     if change := frame.voters_change(group):
-        words += f"; voters change: {change}"
+        text += f"; voters change: {change}"
     if stopped := stopped_partitions(frame):
-        words += f"; STOPPED: {counted(stopped, 'partition')} of distributed logs"
-    return (
-        f"cluster {frame.name}: {words}{_saved(frame)}"
-        f"{'; NOT RECORDED' if frame.recording is False else ''}"
-    )
+        text += f"; STOPPED: {counted(stopped, 'partition')} of distributed logs"
+    text += _compression_note(frame)
+    if frame.recording is False:
+        text += "; NOT RECORDED"
+    return f"cluster {frame.name}: {text}"
 
 
 def stopped_partitions(frame: ClusterFrame) -> int:
-    """Count the partitions of logs that report a problem. A usual failover is none."""
+    """Count the partitions of distributed logs that report a problem. A usual failover is not a problem."""
     return sum(bool(row.problem) for row in partitions(frame))
 
 
 def commit_delay_note(frame: ClusterFrame) -> str:
     """Return words to put after the sync policy if the commit delay gathers writers now; else nothing."""
-    snapshots = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot]
+    snapshots = [
+        node_frame.snapshot
+        for node_frame in frame.nodes
+        if node_frame.fresh and node_frame.snapshot
+    ]
     writers = sum(snapshot.writes.gathered_writers for snapshot in snapshots if snapshot.writes)
     return f", gathers {writers:,} writers" if writers else ""
 
@@ -135,35 +146,48 @@ def knob_lines(
     knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind, policy_note: str = ""
 ) -> list[str]:
     """Name the sync policy in force, and say what the cluster's own load does."""
+    if knobs is None:
+        return []
     lines = []
-    if knobs is not None and "sync" in kind.knobs:
+    if "sync" in kind.knobs:
         slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
         risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
         lines.append(f"sync policy: {knobs.policy}{policy_note}{slower}{risk}")
-    elif knobs is not None and knobs.sync_ms:
+    elif knobs.sync_ms:
         lines.append(f"syncs take {knobs.sync_ms:g} ms longer")
-    if knobs is not None and knobs.leader_region:
+    if knobs.leader_region:
         lines.append(f"leader region: {knobs.leader_region}")
-    if knobs is not None and load is not None:
-        state = f"{load.writes_per_s:,.0f} writes/s" if knobs.load else "off"
-        if knobs.load and load.p50_ms is not None:
-            state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
-        if knobs.load and 0 < load.writers < knobs.writers and not knobs.is_poisson:
-            state += f", only {counted(load.writers, 'writer')} at this value size"
-        if knobs.load and (load.is_overloaded or load.unsent):
-            earlier = f"an earlier overload dropped {counted(load.unsent, 'request')}"
-            state += f", {load.overload or earlier}"
-        state += ", finishing earlier writes" if load.is_finishing else ""
-        state += f" ({load.problem})" if load.problem else ""
-        lost = f"{load.lost:,} of {counted(load.acked, 'acknowledged write')} lost"
-        lines.append(
-            f"load: {state}; {lost}{(' so far, still checking' if load.is_auditing else '')}"
-        )
+    if load is not None:
+        lines.append(_load_line(knobs, load))
         lines += map(_region_line, load.regions)
     return lines
 
 
+def _load_line(knobs: Knobs, load: LoadFigures) -> str:
+    """Return the line about the cluster's own load: its rate, its latency and its lost writes."""
+    state = "off"
+    if knobs.load:
+        state = f"{load.writes_per_s:,.0f} writes/s"
+        if load.p50_ms is not None:
+            state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
+        if 0 < load.writers < knobs.writers and not knobs.is_poisson:
+            state += f", only {counted(load.writers, 'writer')} at this value size"
+        if load.is_overloaded:
+            state += f", {load.overload}"
+        elif load.unsent:
+            state += f", an earlier overload dropped {counted(load.unsent, 'request')}"
+    if load.is_finishing:
+        state += ", finishing earlier writes"
+    if load.problem:
+        state += f" ({load.problem})"
+    lost = f"{load.lost:,} of {counted(load.acked, 'acknowledged write')} lost"
+    if load.is_auditing:
+        lost += " so far, still checking"
+    return f"load: {state}; {lost}"
+
+
 def _region_line(load: RegionLoad) -> str:
+    """Return the indented line with the load's rate and latency in one region."""
     line = f"  from {load.region}: {load.writes_per_s:,.0f} writes/s"
     if load.p50_ms is not None:
         line += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
@@ -172,11 +196,16 @@ def _region_line(load: RegionLoad) -> str:
 
 def obstacles(frame: ClusterFrame) -> list[str]:
     """Say of each unhealthy node what keeps it from its work."""
-    return [
-        f"{frame.names(part.node)}{':' if obstacle in (Obstacle.NO_PROGRESS, Obstacle.NO_RECORDS) else ''} {obstacle_text(frame, part.node)}{fetched(part)}"
-        for part in frame.nodes
-        if (obstacle := frame.obstacle(part.node)) is not None
-    ]
+    lines = []
+    for node_frame in frame.nodes:
+        obstacle = frame.obstacle(node_frame.node)
+        if obstacle is None:
+            continue
+        name = frame.names(node_frame.node)
+        if obstacle in (Obstacle.NO_PROGRESS, Obstacle.NO_RECORDS):
+            name += ":"  # their texts are whole sentences
+        lines.append(f"{name} {obstacle_text(frame, node_frame.node)}{fetched(node_frame)}")
+    return lines
 
 
 def lost_quorum(frame: ClusterFrame) -> str | None:
@@ -184,31 +213,41 @@ def lost_quorum(frame: ClusterFrame) -> str | None:
     needed = frame.quorum()
     voters = frame.deciding()
     up = [
-        part.node
-        for part in frame.nodes
-        if part.process.state is ProcessState.RUNNING and part.node in voters
+        node_frame.node
+        for node_frame in frame.nodes
+        if node_frame.process.state is ProcessState.RUNNING and node_frame.node in voters
     ]
     if len(up) >= needed:
         return None
-    away = [part for part in listed(frame) if part.node in voters and part.node not in up]
-    states = ", ".join(f"{frame.names(part.node)} {part.process.state.value}" for part in away)
+    away = [
+        node_frame
+        for node_frame in listed(frame)
+        if node_frame.node in voters and node_frame.node not in up
+    ]
+    states = ", ".join(
+        f"{frame.names(node_frame.node)} {node_frame.process.state.value}" for node_frame in away
+    )
     return (
         f"the quorum is lost: {len(up)} of {counted(len(voters), 'node')} running, {needed} needed"
         f" ({states}); {advice(frame, away, needed - len(up))}"
     )
 
 
-def _saved(frame: ClusterFrame) -> str:
+def _compression_note(frame: ClusterFrame) -> str:
     """Return the effect of compression on the batches of all leaders; nothing if it is off."""
-    parts = [part.snapshot.compression for part in frame.nodes if part.snapshot is not None]
-    codecs = sorted({part.codec for part in parts} - {"none"})
-    before = sum(part.bytes_in for part in parts)
+    counters = [
+        node_frame.snapshot.compression
+        for node_frame in frame.nodes
+        if node_frame.snapshot is not None
+    ]
+    codecs = sorted({counter.codec for counter in counters} - {"none"})
+    before = sum(counter.bytes_in for counter in counters)
     if not codecs:
         return ""
     if not before:
         return f"; {codecs[0]}: nothing compressed yet"
-    after = sum(part.bytes_out for part in parts)
-    milliseconds = sum(part.compress_ns for part in parts) / 1e6
+    after = sum(counter.bytes_out for counter in counters)
+    milliseconds = sum(counter.compress_ns for counter in counters) / 1e6
     return (
         f"; {codecs[0]}: {before / 1e6:.1f} MB of batches stored as {after / 1e6:.1f}"
         f" ({after / before:.0%}) in {milliseconds:.0f} ms"
@@ -221,7 +260,10 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
     With a width (characters), less important columns are left out until the table fits.
     """
     notes = role_notes(frame, group, standings(frame, group))
-    rows = [_row(Reading(frame, x, group), notes[x.node]) for x in listed(frame)]
+    rows = [
+        _row(Reading(frame, node_frame, group), notes[node_frame.node])
+        for node_frame in listed(frame)
+    ]
     shown = [
         declared.NODE,
         declared.PART,
@@ -230,19 +272,23 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
         *_NUMBERS,
         declared.PROCESS,
     ]
-    absent = _absent(frame)
+    absent = _absent_columns(frame)
     shown = [column for column in shown if column not in absent]
-    right = frozenset(x.header for x in _NUMBERS)
-    spare = [x for x in _FIRST_TO_GO if x in shown]
+    right = frozenset(column.header for column in _NUMBERS)
+    optional = [column for column in _FIRST_TO_GO if column in shown]
     while True:
-        text = aligned([x.header for x in shown], [[row[x] for x in shown] for row in rows], right)
-        if width is None or not spare or max(map(widths.cells, text.splitlines())) <= width:
+        text = aligned(
+            [column.header for column in shown],
+            [[row[column] for column in shown] for row in rows],
+            right,
+        )
+        if width is None or not optional or max(map(widths.cells, text.splitlines())) <= width:
             return text
-        shown.remove(spare.pop(0))
+        shown.remove(optional.pop(0))
 
 
-def _absent(frame: ClusterFrame) -> set[Column]:
-    """Return the columns for which no node has a value. Real servers report only some figures."""
+def _absent_columns(frame: ClusterFrame) -> set[Column]:
+    """Return the columns for which no node has a value. Real servers report only some metrics."""
     hardware = frame.hardware
     is_there = {
         declared.PART: has_parts(frame),
@@ -270,10 +316,14 @@ def leader_row(frame: ClusterFrame, group: int) -> dict[str, Any]:
     leader = frame.leader(group)
     term = commit = quiescent = None
     if leader is not None:
-        part = frame.node(leader)
-        term = part.figure("term", group)
-        commit = part.figure("commit", group) if part.fresh else declared.commit_index(frame, group)
-        quiescent = state.quiescent if (state := part.group(group)) else None
+        node_frame = frame.node(leader)
+        term = node_frame.figure("term", group)
+        commit = (
+            node_frame.figure("commit", group)
+            if node_frame.fresh
+            else declared.commit_index(frame, group)
+        )
+        quiescent = state.quiescent if (state := node_frame.group(group)) else None
     return {
         "group": group,
         "leader": leader,
@@ -289,14 +339,14 @@ def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:
 
 
 def leaders_table(frame: ClusterFrame) -> str:
-    """Return them as a table."""
+    """Return the leader, term and commit index of each group as a table."""
     states = {None: UNKNOWN, True: "quiescent", False: "active"}
     rows = [
         [
             str(row["group"]),
             UNKNOWN if row["leader"] is None else frame.names(row["leader"]),
-            _whole(row["term"]),
-            _whole(row["commit"]),
+            _integer_text(row["term"]),
+            _integer_text(row["commit"]),
             states[row["quiescent"]],
         ]
         for row in leaders(frame)
@@ -306,74 +356,82 @@ def leaders_table(frame: ClusterFrame) -> str:
 
 
 def _row(reading: Reading, note: str) -> dict[Column, str]:
-    frame, part, group = reading
+    """Return the text of each column for one node. `note` stands beside its role."""
+    frame, node_frame, group = reading
     row = {column: column.text(reading) for column in _NUMBERS}
-    if part.group(group) is None:  # `figure_lines` has the last report of a dead node
+    if node_frame.group(group) is None:  # `figure_lines` has the last report of a dead node
         row |= dict.fromkeys(_OF_GROUP, UNKNOWN)
-    if frame.late_ms(part) or not part.fresh:  # its index is from another moment
+    if frame.late_ms(node_frame) or not node_frame.fresh:  # its index is from another moment
         row[declared.BEHIND] = UNKNOWN
     return row | {
-        declared.NODE: frame.names(part.node),
-        declared.PART: part_of(frame, part.node),
-        declared.REGION: frame.hardware.region(part.node),
+        declared.NODE: frame.names(node_frame.node),
+        declared.PART: part_of(frame, node_frame.node),
+        declared.REGION: frame.hardware.region(node_frame.node),
         declared.ROLE: _role(reading, note),
         declared.PROCESS: ", ".join([_process(reading), *_remarks(reading)]),
     }
 
 
 def _remarks(reading: Reading) -> Iterator[str]:
-    frame, part, group = reading
-    if (obstacle := frame.obstacle(part.node, group)) and obstacle is not Obstacle.NOT_READY:
-        yield f"{obstacle_text(frame, part.node, group)}{fetched(part)}"
-    if part.fresh and part.snapshot and part.snapshot.snapshot_problem:
-        yield part.snapshot.snapshot_problem
-    if part.server and part.server.bypasses:
-        yield part.server.bypasses[0]
-    if late_ms := frame.late_ms(part):
+    """Yield the remarks that follow the state of a node's process, such as its obstacle or its host."""
+    frame, node_frame, group = reading
+    if (obstacle := frame.obstacle(node_frame.node, group)) and obstacle is not Obstacle.NOT_READY:
+        yield f"{obstacle_text(frame, node_frame.node, group)}{fetched(node_frame)}"
+    if node_frame.fresh and node_frame.snapshot and node_frame.snapshot.snapshot_problem:
+        yield node_frame.snapshot.snapshot_problem
+    if node_frame.server and node_frame.server.bypasses:
+        yield node_frame.server.bypasses[0]
+    if late_ms := frame.late_ms(node_frame):
         yield f"reported {late_ms / 1000:.1f} s before the others"
-    if part.process.host:
-        yield f"on {part.process.host}"
+    if node_frame.process.host:
+        yield f"on {node_frame.process.host}"
 
 
-def fetched(part: NodeFrame) -> str:
+def fetched(node_frame: NodeFrame) -> str:
     """Say how much of a snapshot has arrived, while a node gets one."""
-    own = part.snapshot
-    if own is None or not own.fetch_size:
+    snapshot = node_frame.snapshot
+    if snapshot is None or not snapshot.fetch_size:
         return ""
-    return f" ({own.fetch_bytes / own.fetch_size:.0%} of {size_text(own.fetch_size)} received)"
+    return f" ({snapshot.fetch_bytes / snapshot.fetch_size:.0%} of {size_text(snapshot.fetch_size)} received)"
 
 
 def _role(reading: Reading, note: str) -> str:
     """Return the role with its notes. The column of the process explains an obstacle."""
-    frame, part, group = reading
-    if (state := part.group(group)) is None:
+    frame, node_frame, group = reading
+    if (state := node_frame.group(group)) is None:
         return UNKNOWN
-    if not part.fresh:
+    if not node_frame.fresh:
         return f"{ROLES[state.role].title}?"
-    note = "" if frame.obstacle(part.node, group) else note
+    note = "" if frame.obstacle(node_frame.node, group) else note
     notes = ", ".join(filter(None, (note, votes_note(reading))))
-    return ROLES[state.role].title + (f" ({notes})" if notes else "")
+    title = ROLES[state.role].title
+    return f"{title} ({notes})" if notes else title
 
 
 def _process(reading: Reading) -> str:
-    frame, part, group = reading
-    process = part.process
+    """Return the state of a node's process, with its cause or problem."""
+    frame, node_frame, group = reading
+    process = node_frame.process
     if process.state in PROCESSES:
+        state = str(PROCESSES[process.state])
         why = ending(process)
-        return f"{PROCESSES[process.state]}{f' ({why})' if why else ''}"
-    if part.snapshot is None:
+        return f"{state} ({why})" if why else state
+    if node_frame.snapshot is None:
         return str(STARTING)
-    if part.fresh and part.server and (part.server.problem or not part.server.ready):
-        state = "running" if has_started(part.server) else str(STARTING)
-        state = str(NOT_READY) if part.server.is_failing else state
-        return f"{state}, {shortened(part.server.problem, 120)}".removesuffix(", ")
-    word = "status late" if part.node in frame.late(group) else "silent"
-    return (
-        "running"
-        if part.fresh
-        else f"running, {word} for {(part.snapshot_age_ms or 0) / 1000:.0f} s"
-    )
+    if not node_frame.fresh:
+        word = "status late" if node_frame.node in frame.late(group) else "silent"
+        return f"running, {word} for {(node_frame.snapshot_age_ms or 0) / 1000:.0f} s"
+    server = node_frame.server
+    if server is None or (server.ready and not server.problem):
+        return "running"
+    if server.is_failing:
+        state = str(NOT_READY)
+    elif has_started(server):
+        state = "running"
+    else:
+        state = str(STARTING)
+    return f"{state}, {shortened(server.problem, 120)}".removesuffix(", ")
 
 
-def _whole(value: int | None) -> str:
+def _integer_text(value: int | None) -> str:
     return UNKNOWN if value is None else str(value)

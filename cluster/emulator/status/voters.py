@@ -19,16 +19,17 @@ def groups_with(
     rows: Mapping[int, Sequence[GroupSnapshot]],
     learners: tuple[int, ...] = (),
 ) -> set[int]:
-    """Return the groups that have exactly these voters and permanent learners for good (see the module text).
+    """Return the groups whose membership change to exactly these voters and permanent learners is complete.
 
-    `rows`: what each node says about its groups.
+    One of the voters must report the membership as settled, and a majority of them must be in its
+    term. `rows` has what each node says about its groups.
     """
-    in_term = Counter((row.group, row.term) for node in voters for row in rows.get(node, ()))
+    voters_in_term = Counter((row.group, row.term) for node in voters for row in rows.get(node, ()))
     return {
         row.group
         for node in voters
         for row in rows.get(node, ())
         if row.settled
         and (row.voters, row.outgoing, row.incoming, row.learners) == (voters, (), (), learners)
-        and 2 * in_term[row.group, row.term] > len(voters)
+        and 2 * voters_in_term[row.group, row.term] > len(voters)
     }

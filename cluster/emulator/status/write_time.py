@@ -53,12 +53,14 @@ class WriteTime:
     def verdict(self) -> str:
         """Name the bottleneck: "fsync, 81 % of the time", or "fsync; writes queue for it"."""
         name = _CAUSES.get(self.bottleneck, self.bottleneck)
-        own = self.parts.get(name, self.batch_wait_ms)
-        if self.queue_ms - self.batch_wait_ms > own:
+        bottleneck_ms = self.parts.get(name, self.batch_wait_ms)
+        if self.queue_ms - self.batch_wait_ms > bottleneck_ms:
             return f"{name}; writes queue for it"
-        if name == "CPU" and own < max(self.network_ms, self.fsync_ms):  # on emulated hardware
+        if name == "CPU" and bottleneck_ms < max(
+            self.network_ms, self.fsync_ms
+        ):  # on emulated hardware
             return "CPU; it prolongs the other parts"
-        return f"{name}, {100 * own / (sum(self.parts.values()) or 1):.0f} % of the time"
+        return f"{name}, {100 * bottleneck_ms / (sum(self.parts.values()) or 1):.0f} % of the time"
 
     @override
     def __str__(self) -> str:
@@ -69,8 +71,10 @@ class WriteTime:
 
 
 def milliseconds(value: float) -> str:
-    """Format a time with about two digits that count, without the unit."""
-    return f"{value:.{0 if value >= 9.95 or value < 0.005 else 1 if value >= 0.995 else 2}f}"
+    """Format a time with about two significant digits, without the unit."""
+    if value >= 9.95 or value < 0.005:
+        return f"{value:.0f}"
+    return f"{value:.1f}" if value >= 0.995 else f"{value:.2f}"
 
 
 class ClientTimes(NamedTuple):
@@ -101,7 +105,7 @@ class Path:
     """The same to the client."""
 
     def add_log(self, trace: Trace) -> None:
-        """Add the time from `queued` to `stored`."""
+        """Add the time that a write spent in one node's log: waiting for the disk, for its batch, and in the sync."""
         fsync = min(trace.fsync_ns, trace.stored - trace.disk_free)
         before_sync = trace.stored - trace.disk_free - fsync
         self.disk_queue += trace.disk_free - trace.queued
@@ -112,28 +116,28 @@ class Path:
             self.cpu += before_sync
 
     def add_follower(self, leader: Trace, node: int, follower: Trace) -> None:
-        """Add the time from the leader's `queued` to the follower's answer."""
-        out = leader.hops[node]
-        back = max(follower.hops.values(), key=lambda hop: hop.left)
-        if out.has_waited:
-            self.queue += out.handed - leader.queued
+        """Add the time of a write's copy on follower `node`: the way there, its log, and the answer's way back."""
+        append = leader.hops[node]
+        reply = max(follower.hops.values(), key=lambda hop: hop.left)
+        if append.has_waited:
+            self.queue += append.handed - leader.queued
         else:
-            self.cpu += out.handed - leader.queued
+            self.cpu += append.handed - leader.queued
         self.add_log(follower)
-        self.cpu += follower.queued - follower.received + back.handed - follower.stored
-        for hop in (out, back):
+        self.cpu += follower.queued - follower.received + reply.handed - follower.stored
+        for hop in (append, reply):
             if hop.was_delayed:
                 self.network += hop.left - hop.handed
             else:
                 self.cpu += hop.left - hop.handed
-        sockets = max(0, follower.received - out.left + out.answered - back.left)
-        if out.is_far or back.is_far:
-            self.network += sockets
+        socket_ns = max(0, follower.received - append.left + append.answered - reply.left)
+        if append.is_far or reply.is_far:
+            self.network += socket_ns
         else:
-            self.peer_socket = sockets
+            self.peer_socket = socket_ns
 
     def add_client(self, leader: Trace, times: ClientTimes) -> None:
-        """Add the time before the leader's `arrived`, and after its `replied`."""
+        """Add the time at the client, and between the client and the leader."""
         self.latency = times.answered - times.submitted
         self.cpu += times.offered - times.submitted
         self.queue += times.sent - times.offered
@@ -142,13 +146,18 @@ class Path:
 
 def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
     """Follow a write from its arrival at the leader to the reply. None if a trace on its way is missing."""
-    own = [(leader.stored, 0)] if leader.stored else []
-    copies = sorted(own + [(x.answered, n) for n, x in leader.hops.items() if x.answered])
+    own_copy = [(leader.stored, 0)] if leader.stored else []  # node 0 stands for the leader
+    follower_copies = [(hop.answered, node) for node, hop in leader.hops.items() if hop.answered]
+    copies = sorted(own_copy + follower_copies)
     if len(copies) < leader.quorum:
         return None
-    committed, node = max([copies[leader.quorum - 1], *(own if leader.needs_own_copy else ())])
+    # The path leads through the last copy that the commit needed.
+    needed = [copies[leader.quorum - 1]]
+    if leader.needs_own_copy:
+        needed += own_copy
+    committed, node = max(needed)
     path = Path(leader.replied - leader.arrived)
-    if not node:
+    if node == 0:
         path.add_log(leader)
     elif node in followers and followers[node].stored and leader.hops[node].left:
         path.add_follower(leader, node, followers[node])
@@ -156,11 +165,11 @@ def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
         return None
     path.cpu += leader.applied - committed
     # A backlog spreads a request over several batches, and the reply waits for the last one.
-    around = leader.queued - leader.arrived + leader.replied - leader.applied
+    before_and_after = leader.queued - leader.arrived + leader.replied - leader.applied
     if leader.was_held:
-        path.queue += around
+        path.queue += before_and_after
     else:
-        path.cpu += around
+        path.cpu += before_and_after
     return path
 
 
@@ -171,7 +180,7 @@ class Sockets(NamedTuple):
     client: float = LOCAL_TRIP_NS_MAX
 
     def after(self, path: Path) -> Sockets:
-        """Return them after one more write."""
+        """Return the shortest round trips, with those of one more write taken into account."""
         return Sockets(
             min(self.peer, path.peer_socket or self.peer),
             min(self.client, path.client_socket or self.client),
@@ -179,28 +188,34 @@ class Sockets(NamedTuple):
 
 
 def typical(paths: Sequence[Path], shortest: Sockets) -> WriteTime:
-    """Sum up at least one path. The middle third stands for the median, whose parts would not add up."""
+    """Return the times of a typical write, from at least one path.
+
+    They are the means of the middle third by latency, because the medians of the parts would not
+    add up. Of a round trip through local sockets, the `shortest` time counts as network, and the
+    rest as CPU.
+    """
     third = len(paths) // 3
     middle = sorted(paths, key=lambda path: path.latency)[third : len(paths) - third]
-    trips = [(x.peer_socket or 0, shortest.peer) for x in middle]
-    trips += [(x.client_socket or 0, shortest.client) for x in middle]
+    trips = [(path.peer_socket or 0, shortest.peer) for path in middle]
+    trips += [(path.client_socket or 0, shortest.client) for path in middle]
 
     def mean_ms(total_ns: float) -> float:
         return round(max(0, total_ns) / len(middle) / 1e6, 3)
 
     causes = {
-        "fsync": sum(x.fsync + x.disk_queue for x in middle),
-        "network": sum(x.network for x in middle) + sum(map(min, trips)),
-        "cpu": sum(x.cpu for x in middle) + sum(max(0, took - least) for took, least in trips),
-        "batch_wait": sum(x.batch_wait for x in middle),
+        "fsync": sum(path.fsync + path.disk_queue for path in middle),
+        "network": sum(path.network for path in middle) + sum(map(min, trips)),
+        "cpu": sum(path.cpu for path in middle)
+        + sum(max(0, took - least) for took, least in trips),
+        "batch_wait": sum(path.batch_wait for path in middle),
     }
     return WriteTime(
-        queue_ms=mean_ms(sum(x.queue + x.disk_queue + x.batch_wait for x in middle)),
-        fsync_ms=mean_ms(sum(x.fsync for x in middle)),
+        queue_ms=mean_ms(sum(path.queue + path.disk_queue + path.batch_wait for path in middle)),
+        fsync_ms=mean_ms(sum(path.fsync for path in middle)),
         network_ms=mean_ms(causes["network"]),
         cpu_ms=mean_ms(causes["cpu"]),
         batch_wait_ms=mean_ms(causes["batch_wait"]),
-        latency_ms=mean_ms(sum(x.latency for x in middle)),
+        latency_ms=mean_ms(sum(path.latency for path in middle)),
         bottleneck=max(causes, key=causes.__getitem__),
         samples=len(paths),
         at_client=middle[0].client_socket is not None,
