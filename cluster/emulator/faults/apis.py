@@ -121,17 +121,21 @@ ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def api_of(requests: str) -> str:
-    """Return the API of valid kinds of requests, with commas between them. Raises `UsageError`."""
-    found = [api for api, kinds in REQUESTS.items() if set(requests.split(",")) & set(kinds)]
-    if len(found) > 1:
+    """Return "etcd" or "kafka" for valid kinds of requests, such as "Put,Txn". Raises `UsageError` if they mix both."""
+    apis = [api for api, kinds in REQUESTS.items() if set(requests.split(",")) & set(kinds)]
+    if len(apis) > 1:
         raise UsageError(
             f"{requests} mixes requests of etcd and Kafka; give each API its own fault"
         )
-    return found[0]
+    return apis[0]
 
 
 def apis_for(given: Mapping[str, object], of_verb: str) -> list[str]:
-    """Return the APIs that a fault of clients can hit, by its options and its verb's `api`."""
+    """Return the APIs that a client fault can hit.
+
+    The requests among its `given` options decide, then `--api`, then `of_verb`, which is the verb's
+    only API or empty.
+    """
     api = api_of(str(given["requests"])) if "requests" in given else given.get("api", of_verb)
     return [str(api)] if api else list(REQUESTS)
 
@@ -143,7 +147,8 @@ def check_verb(word: str, requests: str) -> None:
             raise UsageError(
                 "WatchEvent is not a request, so it can only be lost; use: client lose-reply"
             )
-        if kind not in (possible := _REQUESTS_OF_VERB.get(word, (kind,))):
+        possible = _REQUESTS_OF_VERB.get(word)
+        if possible is not None and kind not in possible:
             raise UsageError(f"client {word} cannot hit {kind}; choose from: {', '.join(possible)}")
 
 
@@ -157,14 +162,19 @@ def check_event(given: Mapping[str, object]) -> None:
 def check_subjects(requests: str, given: Mapping[str, object]) -> None:
     """Raise `UsageError` if `--key` or `--topic` could never select one of the requests."""
     for option, kinds in WITH_SUBJECT.items():
-        if option in given and (wrong := [x for x in requests.split(",") if x not in kinds]):
+        wrong = [kind for kind in requests.split(",") if kind not in kinds]
+        if option in given and wrong:
             raise UsageError(
                 f"--{option}: {wrong[0]} does not specify a {option}; leave the option out, or choose from: {', '.join(kinds)}"
             )
 
 
 def check_error(requests: str, error: object, *, is_applied: bool = False) -> None:
-    """Raise `UsageError` unless the API has this error. With `is_applied`, it must not be one `IN_THE_REPLY`."""
+    """Raise `UsageError` unless the API of these requests has this error.
+
+    `is_applied` says that the fault applies the request before it fails. Then the errors of
+    `IN_THE_REPLY` are refused too.
+    """
     api = api_of(requests)
     if error not in ERRORS[api]:
         name = str(error)[:60]
@@ -179,7 +189,7 @@ def check_error(requests: str, error: object, *, is_applied: bool = False) -> No
 def fitting_error(requests: str, error: object = None) -> str:
     """Return `error`, or a default, if Kafka can give it to all these requests. Raises `UsageError`."""
     first, *others = (ERRORS_OF[kind] for kind in requests.split(","))
-    possible = [name for name in first if all(name in its for its in others)]
+    possible = [name for name in first if all(name in errors for errors in others)]
     if error is not None and error not in possible:
         raise UsageError(
             f"--error: Kafka never answers {requests} with {error};"

@@ -1,4 +1,4 @@
-"""One fault while it stands, and the rules that it means for links and clocks.
+"""One fault while it is active, and the rules that it means for links and clocks.
 
 The supervisor, the simulator and the bench of other systems all use this.
 """
@@ -31,7 +31,7 @@ DATA_OUTSIDE: Final = "data outside"
 
 @dataclass(slots=True)
 class ActiveFault:
-    """A verb on some nodes, from `from_ns` until `until_ns` (monotonic)."""
+    """A fault that a verb has injected on some nodes, from `from_ns` until `until_ns` (monotonic)."""
 
     number: int
     verb: Action
@@ -44,7 +44,7 @@ class ActiveFault:
     until_ns: int = FOREVER
     ended_unix_ms: int | None = None
     strikes: dict[Hashable, int] = field(default_factory=dict)
-    """How often it took effect, by who counted."""
+    """How often it took effect, by the source of the count."""
     notes: list[str] = field(default_factory=list)
     unnoticed: bool = False
     """Whether a node started from damaged files."""
@@ -52,7 +52,7 @@ class ActiveFault:
     now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
     names: NodeNames = field(default=NUMBERED, kw_only=True)
     bypass: str = field(default="", kw_only=True)
-    """How traffic went around this fault of links. Its strikes then prove nothing."""
+    """How traffic went around this fault of links. Its hits then prove nothing."""
     doubt: str = field(default="", kw_only=True)
     """See `FaultTruth.doubt`."""
     is_repairable: bool = field(default=False, kw_only=True)
@@ -61,11 +61,11 @@ class ActiveFault:
     """See `FaultTruth.own_files`."""
 
     def __post_init__(self) -> None:
-        """Set the end."""
+        """Set the end of the fault from its duration."""
         self.last_from(self.from_ns)
 
     def last_from(self, now: int) -> None:
-        """Let the duration count from `now`."""
+        """Let the fault's duration (`--for`), if it has one, count from `now` (monotonic ns)."""
         if self.option("for_ms"):
             self.until_ns = now + self.option("for_ms") * MS
 
@@ -84,31 +84,32 @@ class ActiveFault:
         return self.verb.line(self.names.join(self.nodes), given)
 
     def pause(self, seconds: float) -> Iterator[None]:
-        """Wait for some time, but not beyond the end of the fault."""
+        """Yield until some time has passed or the fault is over, but at least once."""
         until = self.now_ns() + round(seconds * 1e9)
         yield
         while not self.is_over and self.now_ns() <= until:
             yield
 
     def option(self, name: str) -> int:
-        """Return a number that was given or is implied, or the verb's default, or 0."""
+        """Return the value of a numeric option: as given, or as other options imply, or the verb's default, or 0."""
         given = {**self.verb.implied(self.given), **self.given}
         return int(given.get(name, self.verb.options.get(name) or 0))
 
     def struck(self, times: int = 1) -> None:
-        """Count a strike."""
+        """Count that the fault has taken effect."""
         self.strikes[None] = self.strikes.get(None, 0) + times
 
     def truth(self, members: Sequence[int], now: int) -> FaultTruth:
-        """Return the fault as frames and reports show it."""
-        stands = self.ended_unix_ms is None
-        rules = [rule for rule in self.rules(members) if rule.is_on(now)] if stands else []
-        strikes = sum(self.strikes.values())
-        counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
+        """Return the fault's status, as frames and reports show it."""
+        is_active = self.ended_unix_ms is None
+        rules = [rule for rule in self.rules(members) if rule.is_on(now)] if is_active else []
+        hits = sum(self.strikes.values())
+        effect = f"{self.verb.counts}: {hits:,}" if hits else "no effect"
         if self.bypass or self.doubt:
-            strikes = 0
-            counted = BYPASSED + (self.bypass or self.doubt)
-        is_timed = stands and self.until_ns != FOREVER
+            hits = 0
+            effect = BYPASSED + (self.bypass or self.doubt)
+        is_timed = is_active and self.until_ns != FOREVER
+        delays_ns = (rule.by_ns for rule in rules if rule.effect in ("delay", "jitter", "reorder"))
         return FaultTruth(
             number=self.number,
             action=self.verb.name,
@@ -117,16 +118,13 @@ class ActiveFault:
             began_unix_ms=self.began_unix_ms,
             ended_unix_ms=self.ended_unix_ms,
             left_ms=max(0, self.until_ns - now) // MS if is_timed else None,
-            strikes=strikes,
-            proof="; ".join([counted, *self.notes]),
+            strikes=hits,
+            proof="; ".join([effect, *self.notes]),
             unnoticed=self.unnoticed,
             links=tuple(link for rule in rules for link in rule.links),
             sign=_sign(rules[0]) if rules else "",
             cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
-            delay_ms=max(
-                (x.by_ns for x in rules if x.effect in ("delay", "jitter", "reorder")), default=0
-            )
-            // MS,
+            delay_ms=max(delays_ns, default=0) // MS,
             operation=str(self.given.get("on", "")),
             doubt=self.doubt,
             is_repairable=self.is_repairable,
@@ -134,7 +132,7 @@ class ActiveFault:
         )
 
     def rules(self, members: Sequence[int]) -> list[Rule]:
-        """Return the rules for a cluster of `members`; none if it is no fault of links or clocks."""
+        """Return the rules by which the nodes apply a fault of links or clocks; none for other faults."""
         group = self.verb.group
         if group not in ("net", "clock") or "for_ms" not in self.verb.options:
             return []
@@ -161,58 +159,57 @@ class ActiveFault:
         return [replace(rule, links=self._links(members))]
 
     def _links(self, members: Sequence[int]) -> tuple[Link, ...]:
-        """Return the links of the fault's shape."""
+        """Return the directed links that this network fault affects, among the cluster's `members`."""
         peers = nodes_in(str(self.given["peer"])) if "peer" in self.given else members
         others = [node for node in members if node not in self.nodes]
-        draws = Stream(self.seed, "shape")
+        rng = Stream(self.seed, "shape")
         match self.verb.word:
             case "partition":
-                second = peers if "peer" in self.given else others
-                if both := self.names.join(node for node in second if node in self.nodes):
+                second_side = peers if "peer" in self.given else others
+                if both := self.names.join(node for node in second_side if node in self.nodes):
                     raise UsageError(f"net partition: {both} cannot be on both sides")
-                rest = [node for node in others if node not in second]
-                return tuple(sorted({*between(self.nodes, others), *between(second, rest)}))
+                rest = [node for node in others if node not in second_side]
+                return tuple(sorted({*between(self.nodes, others), *between(second_side, rest)}))
             case "mute":
                 return one_way(self.nodes, peers)
             case "deaf":
                 return one_way(peers, self.nodes)
             case "bridge":
-                order = draws.shuffled(others)
+                order = rng.shuffled(others)
                 return halves(order[::2] + order[1::2])
             case "ring":
-                return ring(draws.shuffled(self.nodes))
+                return ring(rng.shuffled(self.nodes))
             case _:
                 return between(self.nodes, peers)
 
     def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
         """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
-        draws = Stream(self.seed, "shape")
-        going = draws.shuffled(self.nodes)
-        returning = draws.shuffled(self.nodes)
-        step_ns = self.option("for_ms") * MS // (2 * len(going) - 1)
+        rng = Stream(self.seed, "shape")
+        cut_order = rng.shuffled(self.nodes)
+        heal_order = rng.shuffled(self.nodes)
+        step_ns = self.option("for_ms") * MS // (2 * len(cut_order) - 1)
         return [
             replace(
                 rule,
                 links=between([node], members),
-                from_ns=self.from_ns + place * step_ns,
-                until_ns=self.until_ns - returning.index(node) * step_ns,
+                from_ns=self.from_ns + position * step_ns,
+                until_ns=self.until_ns - heal_order.index(node) * step_ns,
             )
-            for place, node in enumerate(going)
+            for position, node in enumerate(cut_order)
         ]
 
 
 def with_peers(options: Options, frame: ClusterFrame, seed: int | None) -> Options:
-    """Return the options with names of nodes instead of selectors."""
-    return {
-        name: NUMBERED.join(select(str(value), frame, seed=seed).nodes)
-        if name in SELECTING
-        else value
-        for name, value in options.items()
-    }
+    """Return the options with each selector, such as `--peer leader`, replaced by the names of its nodes."""
+    resolved = dict(options)
+    for name, value in options.items():
+        if name in SELECTING:
+            resolved[name] = NUMBERED.join(select(str(value), frame, seed=seed).nodes)
+    return resolved
 
 
 def nodes_in(names: str) -> tuple[int, ...]:
-    """Return the nodes for which `NUMBERED.join` gave this text."""
+    """Return the numbers of the nodes in a text such as "n1,n3"."""
     return tuple(int(name[1:]) for name in names.split(","))
 
 
@@ -227,5 +224,11 @@ def _sign(rule: Rule) -> str:
         return f"+{ms}" if ms < 1_000 else f"+{ms // 1_000}s"
     if rule.effect == "cut":
         return "some" if rule.messages else "CUT"
-    words = {"duplicate": "dup", "replay": "dup", "reorder": "mix", "bandwidth": "slow"}
-    return (words | {"corrupt": "flip"}).get(rule.effect, rule.effect)
+    words = {
+        "duplicate": "dup",
+        "replay": "dup",
+        "reorder": "mix",
+        "bandwidth": "slow",
+        "corrupt": "flip",
+    }
+    return words.get(rule.effect, rule.effect)

@@ -24,13 +24,17 @@ _UNSYNCED: Final = frozenset(ProcessState) - {ProcessState.STOPPED}
 
 
 def effect_of(verb: Action, kind: NodeKind | None) -> str:
-    """Return `Action.effect` for a kind of node."""
+    """Say what a verb does to a node. Servers and programs with their own files get a more general text."""
     is_own = kind is not None and kind.has_own_files
     return _OF_OWN_FILES.get(verb.name, verb.effect) if is_own else verb.effect
 
 
 def states_for(verb: Action, kind: NodeKind) -> frozenset[ProcessState]:
-    """Return `Action.applies_to` for a kind of node. Own files can lose their power without the node's help."""
+    """Return the process states in which a verb applies to a kind of node.
+
+    A power cut also applies to a crashed or killed node with its own files, which may have unsynced
+    changes.
+    """
     return _UNSYNCED if verb.cuts_power and kind.has_own_files else verb.applies_to
 
 

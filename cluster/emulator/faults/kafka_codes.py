@@ -134,6 +134,7 @@ _OWN: Final = {
 # fmt: on
 
 ERRORS_OF: Final[Mapping[str, tuple[str, ...]]] = {
-    request: (*own, "UNKNOWN_SERVER_ERROR", "UNSUPPORTED_VERSION") for request, own in _OWN.items()
+    request: (*errors, "UNKNOWN_SERVER_ERROR", "UNSUPPORTED_VERSION")
+    for request, errors in _OWN.items()
 }
 """By request. If a request has errors after which clients try again, one of these comes first."""

@@ -54,22 +54,26 @@ class Option:
     def read(self, value: object) -> int | str:
         """Return the value for a person's text or a program's number. Raises `CommandError` (usage)."""
         if self.kind == "FLAG":
-            if (word := str(value).lower()) not in ("true", "false", "1", "0"):
+            word = str(value).lower()
+            if word not in ("true", "false", "1", "0"):
                 raise self._refusal(value, "neither true nor false")
             return int(word in ("true", "1"))
         if self.kind in ("TIME", "N"):
             return self._number(value)
         if self.kind == "TEXT":
-            if isinstance(value, str) and 0 < len(value) <= self.limits[1] and value.isprintable():
+            _, length_max = self.limits
+            if isinstance(value, str) and 0 < len(value) <= length_max and value.isprintable():
                 return value
-            raise self._refusal(
-                value, f"not a string of 1 to {self.limits[1]} printable characters"
-            )
+            raise self._refusal(value, f"not a string of 1 to {length_max} printable characters")
+        return self._choice(value)
+
+    def _choice(self, value: object) -> str:
+        """Return a selector, or one or several of `words` in their standard spelling. Raises `CommandError`."""
         if isinstance(value, str):
-            given = value.split(",") if self.kind == "WORDS" else [value]
-            given = [as_choice(word, self.words) for word in given]
+            typed = value.split(",") if self.kind == "WORDS" else [value]
+            given = [as_choice(word, self.words) for word in typed]
             wrong = [word for word in given if word not in self.words]
-            if self.words is _MESSAGES:
+            if self.words is _MESSAGES:  # a user's program names its own types of messages
                 wrong = [word for word in wrong if not _GUEST_TYPE.fullmatch(word)]
             if self.kind == "SELECTOR" or not wrong:
                 return ",".join(given)
@@ -86,6 +90,7 @@ class Option:
         return f"{value}ms" if int(value) < 1_000 else f"{decimal_text(int(value) / 1_000)}s"
 
     def _number(self, value: object) -> int:
+        """Return an integer within the option's limits; a time is in ms. Raises `CommandError`."""
         number = value
         try:
             if isinstance(value, str) and self.kind == "TIME":

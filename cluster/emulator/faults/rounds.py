@@ -23,15 +23,18 @@ def storm(
     fresh_frame: Callable[[], Generator[None, None, ClusterFrame]],
     lead: Callable[[int], Iterator[None]],
 ) -> Iterator[None]:
-    """Transfer the leadership to a random healthy node, again and again."""
-    draws = Stream(fault.seed, "storm")
+    """Transfer the leadership to a random healthy node, again and again, until the fault is over.
+
+    `fresh_frame` waits for a current frame, and `lead` makes a node the leader.
+    """
+    rng = Stream(fault.seed, "storm")
     while not fault.is_over:
         frame = yield from fresh_frame()
         excluded = (frame.leader(), *frame.learners())
-        targets = [n for n in frame.healthy() if n in fault.nodes and n not in excluded]
+        targets = [node for node in frame.healthy() if node in fault.nodes and node not in excluded]
         if targets:
             with contextlib.suppress(CommandError):  # another fault may be in the way
-                yield from lead(draws.pick(targets))
+                yield from lead(rng.pick(targets))
                 fault.struck()
         yield from fault.pause(fault.option("every_ms") / 1000)
 
@@ -49,19 +52,19 @@ def churn(
     `change` takes how many nodes join and which ones leave, and returns the new nodes.
     `replayed` waits until `change` can trust the status of the nodes.
     """
-    draws = Stream(fault.seed, "churn")
-    movable = set(fault.nodes)
+    rng = Stream(fault.seed, "churn")
+    removable = set(fault.nodes)
     count = fault.option("count")
     while not fault.is_over:
         yield from replayed()
-        movable.update(change(count, ()))
+        removable.update(change(count, ()))
         with contextlib.suppress(CommandError):  # it takes too long; the size must return anyway
             yield from until_settled("nodes were added")
             fault.struck(count)
         deadline = fault.now_ns() + SHRINK_TIMEOUT_MS * MS
         while True:
             yield from replayed()
-            leaving = draws.shuffled(sorted(movable.intersection(voters())))[:count]
+            leaving = rng.shuffled(sorted(removable.intersection(voters())))[:count]
             try:
                 change(0, tuple(leaving))
                 break

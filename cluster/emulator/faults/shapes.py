@@ -12,7 +12,9 @@ Links = tuple[tuple[int, int], ...]
 
 def one_way(senders: Sequence[int], receivers: Sequence[int]) -> Links:
     """Return the links from some nodes to others."""
-    return tuple(link for link in product(senders, receivers) if link[0] != link[1])
+    return tuple(
+        (sender, receiver) for sender, receiver in product(senders, receivers) if sender != receiver
+    )
 
 
 def between(some: Sequence[int], others: Sequence[int]) -> Links:
@@ -32,9 +34,10 @@ def ring(order: Sequence[int], reach: int | None = None) -> Links:
     By default, these are as few as make a majority together with the node.
     """
     size = len(order)
-    reach = (size // 2 + 1) // 2 if reach is None else reach
+    if reach is None:
+        reach = (size // 2 + 1) // 2
     return tuple(
-        (order[one], order[two])
-        for one, two in permutations(range(size), 2)
-        if reach < (one - two) % size < size - reach
+        (order[sender], order[receiver])
+        for sender, receiver in permutations(range(size), 2)
+        if reach < (sender - receiver) % size < size - reach
     )

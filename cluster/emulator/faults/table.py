@@ -48,7 +48,7 @@ class Simulation:
     """Why the simulator cannot run the verb."""
 
     def kind_for(self, given: Options) -> str:
-        """Return the kind that fits the options best, or else the first one."""
+        """Return the kind of scheduled fault that shares the most option values with `given`; the first of equals."""
         return max(self.kinds, key=lambda kind: len(self.kinds[kind].items() & given.items()))
 
 
@@ -82,7 +82,7 @@ class Action:
     api: str = field(default="", kw_only=True)
     """The only API that has this fault of clients."""
     duration: Literal["limit", "pace", "delay"] = field(default="limit", kw_only=True)
-    """What `--for` sets: when the fault ends at the latest, how fast it goes, or when it strikes."""
+    """What `--for` sets: when the fault ends at the latest, how fast it goes, or when it takes effect."""
     ends_node: bool = field(default=False, kw_only=True)
     """Whether it ends the node's process, so that the node keeps only what its files hold."""
     cuts_power: bool = field(default=False, kw_only=True)
@@ -111,7 +111,7 @@ class Action:
         return [name for name in self.options if not OPTIONS[name].flag.startswith("--")]
 
     def checked(self, given: Mapping[str, object]) -> Options:
-        """Return the values of the given options. Raises `UsageError`."""
+        """Validate the options given to this verb, and return their parsed values. Raises `UsageError`."""
         if unknown := sorted(given.keys() - self.options.keys()):
             known = ", ".join(self.options) or "none"
             text = f"{self.command} has no option {unknown[0][:40]!r}; it has: {known}"
@@ -135,23 +135,34 @@ class Action:
         return values
 
     def implied(self, given: Options) -> Options:
-        """Return what follows from missing options: a fault of requests without any limit hits one request."""
+        """Return the option values that a fault of requests implies when its limits are left out.
+
+        Without `--odds` and `--for`, it hits one request. With `--nth`, it waits as long as
+        possible for that request.
+        """
         if "requests" not in given or given.keys() & {"odds", "for_ms"}:
             return {}
-        found = {"times": 1} if "times" in self.options and "times" not in given else {}
-        is_counted = given.get("times") != 0
-        return found | ({"for_ms": FOR_MS_MAX} if "nth" in given and is_counted else {})
+        values = {}
+        if "times" in self.options and "times" not in given:
+            values["times"] = 1
+        is_unlimited = given.get("times") == 0
+        if "nth" in given and not is_unlimited:
+            values["for_ms"] = FOR_MS_MAX
+        return values
 
     def words(self, selector: str, given: Options) -> list[str]:
         """Return the arguments of `raftdeck` for this verb."""
         arguments = [selector, *(str(given[name]) for name in self.arguments)]
         options = []
-        for name in (name for name in given if name not in self.arguments):
-            if (option := OPTIONS[name]).kind != "FLAG":
-                options += [option.flag, option.show(given[name])]
-            elif given[name]:
+        for name, value in given.items():
+            if name in self.arguments:
+                continue
+            option = OPTIONS[name]
+            if option.kind != "FLAG":
+                options += [option.flag, option.show(value)]
+            elif value:
                 options.append(option.flag)
-        if any(word.startswith("-") for word in arguments):
+        if any(word.startswith("-") for word in arguments):  # it would be read as an option
             return [self.group, self.word, *options, "--", *arguments]
         return [self.group, self.word, *arguments, *options]
 
@@ -164,21 +175,21 @@ class Action:
         sim = self.simulation
         if sim.impossible:
             return [f"cannot be simulated: {sim.impossible}"]
-        found = [sim.differs] if sim.differs else []
+        differences = [sim.differs] if sim.differs else []
         if self.group == "file" and "files" in given:
-            found.append(f"--files {given['files']} is ignored")
+            differences.append(f"--files {given['files']} is ignored")
         if self.group == "disk" and sim.kinds:  # the other groups apply all their options
             applied = {**self.options, **sim.kinds[sim.kind_for(given)]}
-            found += [
+            differences += [
                 f"{OPTIONS[name].flag} {OPTIONS[name].show(value)} is ignored"
                 for name, value in given.items()
                 if name not in ("for_ms", sim.amount) and value != applied[name]
             ]
-        return found
+        return differences
 
     @property
     def ends_faults(self) -> bool:
-        """Whether the verb does nothing but end standing faults."""
+        """Whether the verb does nothing but end active faults."""
         return self.word in ("heal", "release")
 
     @property
@@ -202,28 +213,38 @@ def _disk(
     asks: bool = False,
     sim: Simulation = _EXACT,
 ) -> Action:
-    """Declare a verb for disks. Without options it uses the fault's defaults (`node.faults.disk`)."""
-    ends = fault in ("powercut", "torn")
-    defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
-    own = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
-    own |= {"files": None} if fault == "flip" else {}
-    own |= {"restart": None} if fault == "at" else {}
-    counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
+    """Declare the verb `disk FAULT`. `options` ends its example, and its defaults are those of `node.faults.disk`."""
+    is_power_cut = fault in ("powercut", "torn")
+    verb_options: dict[str, int | None]
+    undone_by: str | None
+    if is_power_cut:
+        verb_options = {"for_ms": None}
+        counts = "power cuts"
+        undone_by = "start"
+    else:
+        defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
+        verb_options = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
+        counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
+        undone_by = None if fault in ("flip", "heal", "show") else "disk-heal"
+    if fault == "flip":
+        verb_options["files"] = None
+    if fault == "at":
+        verb_options["restart"] = None
     return Action(
-        f"disk-{fault}",
-        help,
-        f"raftdeck disk {fault} leader{options}",
-        "disk",
-        "start" if ends else None if fault in ("flip", "heal", "show") else "disk-heal",
-        {"powercut": _ALIVE, "heal": frozenset(ProcessState)}.get(fault, _RUNNING),
+        name=f"disk-{fault}",
+        help=help,
+        example=f"raftdeck disk {fault} leader{options}",
+        group="disk",
+        undone_by=undone_by,
+        applies_to={"powercut": _ALIVE, "heal": frozenset(ProcessState)}.get(fault, _RUNNING),
         key=key,
         effect=effect,
         asks=asks,
-        options={"for_ms": None} if ends else own,
-        counts="power cuts" if ends else counts,
-        ends_node=ends,
-        cuts_power=ends,
-        is_outage=ends,
+        options=verb_options,
+        counts=counts,
+        ends_node=is_power_cut,
+        cuts_power=is_power_cut,
+        is_outage=is_power_cut,
         simulation=sim,
     )
 
@@ -240,17 +261,22 @@ def _fault(
     """Declare a fault that ends by itself. The first two words of the example are its name."""
     words: list[Any] = example.split()
     group, word = words[:2]
-    usual = {"net": "messages hit", "clock": "wrong readings", "file": "directories damaged"}
+    prefix = "" if group == "node" else f"{group}-"
+    default_counts = {
+        "net": "messages hit",
+        "clock": "wrong readings",
+        "file": "directories damaged",
+    }
     return Action(
-        word if group == "node" else f"{group}-{word}",
-        help,
-        f"raftdeck {example}",
-        group,
-        None if word == "jump" else "heal" if group == "node" else f"{group}-heal",
-        frozenset(ProcessState) if group in ("net", "file") else _RUNNING,
+        name=f"{prefix}{word}",
+        help=help,
+        example=f"raftdeck {example}",
+        group=group,
+        undone_by=None if word == "jump" else f"{prefix}heal",
+        applies_to=frozenset(ProcessState) if group in ("net", "file") else _RUNNING,
         key=key,
         options={"for_ms": FOR_MS, **options},
-        counts=counts or usual[group],
+        counts=counts or default_counts[group],
         ends_node=group == "file",
         simulation=sim,
     )
@@ -269,12 +295,12 @@ def _client(
     """Declare a fault between clients and gateways. Without `for_ms`, it happens once, at a running gateway."""
     lasts = bool(options.get("for_ms"))
     return Action(
-        f"client-{example.split(maxsplit=1)[0]}",
-        help,
-        f"raftdeck client {example}",
-        "client",
-        "client-heal" if lasts else None,
-        frozenset(ProcessState) if lasts else _RUNNING,
+        name=f"client-{example.split(maxsplit=1)[0]}",
+        help=help,
+        example=f"raftdeck client {example}",
+        group="client",
+        undone_by="client-heal" if lasts else None,
+        applies_to=frozenset(ProcessState) if lasts else _RUNNING,
         options=options,
         counts=counts,
         simulation=Simulation(impossible="simulated nodes have no etcd or Kafka gateways"),
@@ -284,18 +310,29 @@ def _client(
 
 def _by_hand(example: str, help: str, counts: str) -> Action:
     """Declare a verb for held messages. Its selector names their senders."""
-    options = {"to": None, "messages": None, "how_many": 1, "message_id": None}
-    name = f"net-{example.split(maxsplit=1)[0]}"
-    line = f"raftdeck net {example}"
     return Action(
-        name, help, line, "net", None, _RUNNING, options=options, counts=counts, simulation=_NO_HAND
+        name=f"net-{example.split(maxsplit=1)[0]}",
+        help=help,
+        example=f"raftdeck net {example}",
+        group="net",
+        undone_by=None,
+        applies_to=_RUNNING,
+        options={"to": None, "messages": None, "how_many": 1, "message_id": None},
+        counts=counts,
+        simulation=_NO_HAND,
     )
 
 
 def _heal(group: Group, help: str, key: str = "") -> Action:
-    name = "heal" if group == "node" else f"{group}-heal"
+    """Declare the verb that ends the faults of a group."""
     return Action(
-        name, help, f"raftdeck {group} heal all", group, None, frozenset(ProcessState), key
+        name="heal" if group == "node" else f"{group}-heal",
+        help=help,
+        example=f"raftdeck {group} heal all",
+        group=group,
+        undone_by=None,
+        applies_to=frozenset(ProcessState),
+        key=key,
     )
 
 

@@ -38,16 +38,18 @@ class Verbs:
             return self._method(word)
 
     def _method(self, word: str) -> Callable[..., ActionResult]:
+        """Return the function that runs the verb `word`. Raises `AttributeError` if the group has no such verb."""
         from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 
         verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word.replace('_', '-')}")
         if verb is None:
             raise AttributeError(f"{self._group} has no method {word!r}{choices(word, dir(self))}")
-        names = keywords(verb)
+        option_names = keywords(verb)
 
         signature = signature_of(verb)
 
         def run(*arguments: object, **named: object) -> ActionResult:
+            """Bind Python arguments to the verb's selector, seed and options, and run the verb."""
             try:
                 given = dict(signature.bind(*arguments, **named).arguments)
             except TypeError as error:
@@ -55,10 +57,10 @@ class Verbs:
                 raise TypeError(f"{error}; the method is {usage}") from None
             selector = given.pop("selector", signature.parameters["selector"].default)
             seed = given.pop("seed", None)
-            options = {names[keyword]: _text(value) for keyword, value in given.items()}
+            options = {option_names[keyword]: _text(value) for keyword, value in given.items()}
             return self._act(verb.name, _text(selector), seed=seed, **options)
 
-        run.__doc__ = f"{verb.help} Keywords: {', '.join([*names, 'seed'])}."
+        run.__doc__ = f"{verb.help} Keywords: {', '.join([*option_names, 'seed'])}."
         return run
 
 
@@ -100,6 +102,7 @@ def keywords(verb: Action) -> dict[str, str]:
 
 
 def _text(value: object) -> str:
+    """Return a Python argument as the text that the command line would get."""
     if isinstance(value, bytes):  # a key
         return value.decode(errors="surrogateescape")
     if isinstance(value, Collection) and not isinstance(value, str):

@@ -1,5 +1,8 @@
 """Changes the hardware of a cluster, for `up`, `tune`, scenarios and the fixture alike.
 
+Five settings describe it, each as a text: disk, nic, regions, round_trips and client_region. A text consists of
+*clauses* such as "n3=1MB/s", each with a selector and a value.
+
 A preset or a file replaces all five texts, and the other settings come on top. A text that names only single nodes
 or regions, such as "n3=1MB/s", leaves the others as they are.
 """
@@ -32,40 +35,59 @@ def hardware_of(settings: object) -> Hardware:
 
 
 def read_setting(name: str, given: object) -> str:
-    """Check one setting as far as that needs no cluster. Return "" for `NONE`. Raises `UsageError`."""
+    """Validate one hardware setting, as far as that needs no cluster, and return its text.
+
+    The text is "" for "none". Raises `UsageError`.
+    """
     if name == "hardware":
-        texts_in(given)
+        texts_in(given)  # only to validate the preset or file
         return locate(given)
     if not isinstance(given, str):
         raise UsageError(f"{name}: expected a str, got {given!r:.40}")
-    if (text := given.strip()).lower() in ("", NONE):
+    text = given.strip()
+    if text.lower() in ("", NONE):
         return ""
     try:
         if name == "leader_region":
-            text = (
-                NUMBERED(int(text))
-                if re.fullmatch("[0-9]{1,9}", text)
-                else text.removeprefix(REGION).lower()
-            )
-            return text if _NODE.fullmatch(text) else notation.read_name(text)
+            return _read_node_or_region(text)
         if name == "client_region":
             return notation.read_name(text)
         if name == "round_trips":
             notation.read_round_trips(text)
-            return text
-        for selector, value in split_clauses(text).items():
-            of_regions = notation.read_regions if selector == ALL else notation.read_name
-            {"disk": notation.read_disk, "nic": notation.read_nic}.get(name, of_regions)(value)
+        else:
+            _check_clauses(name, text)
     except ValueError as error:
         raise UsageError(f"{name}: {error}") from None
     return text
+
+
+def _read_node_or_region(text: str) -> str:
+    """Return "n2" for "2" or "n2", and "eu" for "eu" or "region:eu". Raises `ValueError`."""
+    if re.fullmatch("[0-9]{1,9}", text):
+        name = NUMBERED(int(text))
+    else:
+        name = text.removeprefix(REGION).lower()
+    return name if _NODE.fullmatch(name) else notation.read_name(name)
+
+
+def _check_clauses(name: str, text: str) -> None:
+    """Raise `ValueError` unless each clause of the setting disk, nic or regions has a valid value."""
+    for selector, value in split_clauses(text).items():
+        if name == "disk":
+            notation.read_disk(value)
+        elif name == "nic":
+            notation.read_nic(value)
+        elif selector == ALL:
+            notation.read_regions(value)
+        else:
+            notation.read_name(value)
 
 
 def with_selected(
     changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]
 ) -> dict[str, Any]:
     """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and NIC stay the region's."""
-    found = dict(changes)
+    resolved = dict(changes)
     for name in filter(changes.get, _BY_NODE):
         clauses = {}
         for selector, value in split_clauses(changes[name]).items():
@@ -74,14 +96,17 @@ def with_selected(
                 clauses[selector] = value
             else:
                 clauses |= {NUMBERED(node): value for node in select(selector)}
-        found[name] = ";".join(f"{selector}={value}" for selector, value in clauses.items())
-    return found
+        resolved[name] = ";".join(f"{selector}={value}" for selector, value in clauses.items())
+    return resolved
 
 
 def with_zero_as(given: Mapping[str, Any], node: int) -> dict[str, Any]:
-    """Replace the selector n0, which only programs have, by the number of its node."""
-    named = filter(given.get, _BY_NODE)
-    return {**given, **{x: re.sub(r"(^|;) *n0 *=", rf"\1n{node}=", given[x]) for x in named}}
+    """Return the settings with the selector n0, which only programs have, replaced by the number of its node."""
+    settings = dict(given)
+    for name in _BY_NODE:
+        if given.get(name):
+            settings[name] = re.sub(r"(^|;) *n0 *=", rf"\1n{node}=", given[name])
+    return settings
 
 
 def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, str]:
@@ -90,7 +115,7 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
     given = {name: read_setting(name, changes[name]) for name in SETTINGS if name in changes}
     try:
         for name in filter(given.get, _BY_NODE):
-            given[name] = _over(texts[name], given[name])
+            given[name] = _overlaid(texts[name], given[name])
         texts = _without_lost_regions(texts, given) | given
         notation.read_hardware(**texts)
     except ValueError as error:
@@ -101,20 +126,20 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
 def setting_warnings(settings: object, names: Collection[str] = SETTINGS) -> list[str]:
     """Return a warning for each of these valid settings that may not mean what the user thinks."""
     texts = texts_of(settings)
-    found = []
+    warnings = []
     disk = texts["disk"]
     client = texts["client_region"]
     if "disk" in names and (rates := notation.with_rate_units(disk)) != disk:
-        found.append(f"disk {disk} is read as {rates}: it sets the disk's speed, not its size")
+        warnings.append(f"disk {disk} is read as {rates}: it sets the disk's speed, not its size")
     if "client_region" in names and client:
-        regions = _names(texts["regions"])
+        regions = _region_names(texts["regions"])
         pairs = notation.read_round_trips(texts["round_trips"])
         if client not in regions.union(notation.KNOWN_REGIONS, *pairs):
-            found.append(
+            warnings.append(
                 f"the client region {client!r} has no nodes{notation.region_hint(client, regions)},"
                 " so clients are far from every node"
             )
-    return found
+    return warnings
 
 
 def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
@@ -130,24 +155,33 @@ def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
 def check_size(regions: str, nodes: int) -> None:
     """Raise `UsageError` if the regions count another number of nodes."""
     if (size := size_of(regions)) not in (0, nodes):
-        names = ",".join(notation.read_regions(regions)[0])
+        counts, _ = notation.read_regions(regions)
+        names = ",".join(counts)
         raise UsageError(
             f"regions: {regions} counts {size} nodes, but the cluster has {nodes}; correct the numbers, or write {names}"
         )
 
 
 def with_hardware(given: Mapping[str, Any], stored: ClusterSpec | None = None) -> dict[str, Any]:
-    """Turn options into fields of `ClusterSpec`. A new cluster has as many nodes as its regions count."""
+    """Return the options as fields of `ClusterSpec`, with a preset or file expanded into the five texts.
+
+    Unless `nodes` is given, a new cluster has as many nodes as its regions count. `stored` is the
+    spec of an existing one.
+    """
     if OF_HARDWARE.isdisjoint(given):
         return dict(given)
     texts = merged(texts_of(stored or NodeSettings()), given)
-    settings = {name: x for name, x in given.items() if name != "hardware"} | texts
+    settings = {name: value for name, value in given.items() if name != "hardware"} | texts
     size = 0 if stored else size_of(texts["regions"])
     return {"nodes": size, **settings} if size else settings
 
 
 def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
-    """Complete the settings of a cluster that starts: places, default timers, and a tracer. Raises `UsageError`."""
+    """Complete the spec of a starting cluster for its emulated hardware. Raises `UsageError`.
+
+    Each member gets its region, default timers grow if the hardware needs that, and a real server
+    with an emulated disk gets power-loss mode. `stored` is the spec of an earlier run.
+    """
     if not any(texts_of(spec).values()):
         return spec
     texts = merged(texts_of(NodeSettings()), texts_of(spec))
@@ -155,15 +189,17 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
     check_named_nodes(texts, max(members.last_node, *members.node_ids))
     learners = {node: members.hardware.region(node) for node in members.learners}
     voters = [node for node in members.node_ids if node not in learners]
-    general = split_clauses(stored.regions).get(ALL) if stored else None
-    if split_clauses(texts["regions"]).get(ALL) != general:
+    stored_regions = split_clauses(stored.regions).get(ALL) if stored else None
+    if split_clauses(texts["regions"]).get(ALL) != stored_regions:
         check_size(texts["regions"], len(voters))
-    elif texts["regions"] == general:  # the same command again must not move a node that has joined
+    elif (
+        texts["regions"] == stored_regions
+    ):  # the same command again must not move a node that has joined
         texts["regions"] = members.regions
     changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], voters, learners)}
     timers = refitted(timers_of(spec), Hardware(), spec.hardware)
-    may_follow = spec.kind.runs_raft and not spec.keeps_timers
-    if may_follow and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
+    may_change_timers = spec.kind.runs_raft and not spec.keeps_timers
+    if may_change_timers and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
         changes |= timers._asdict()
     if spec.kind.needs_watcher and spec.hardware.has_disks:
         changes["power_loss"] = True
@@ -178,32 +214,30 @@ def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
 
 
 def renumbered(spec: ClusterSpec, nodes: int, learners: tuple[int, ...] = ()) -> dict[str, Any]:
-    """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members.
+    """Return the hardware texts for a cluster that is restored from `spec` with `nodes` voters, numbered from 1.
 
+    If the number of voters stays the same, n1, n2 and so on get the machines of the old voters.
     `learners` keep their machines, and get the numbers after `nodes`.
     """
-    voters = [node for node in spec.node_ids if node not in learners]
-    same = voters if nodes == len(voters) else []
-    moved = dict(enumerate(learners, nodes + 1))
-    names = {
-        NUMBERED(old): NUMBERED(new) for new, old in (*enumerate(sorted(same), 1), *moved.items())
-    }
+    voters = sorted(node for node in spec.node_ids if node not in learners)
+    kept_voters = voters if nodes == len(voters) else []
+    old_learners = dict(enumerate(learners, nodes + 1))
+    old_by_new = dict(enumerate(kept_voters, 1)) | old_learners
+    new_names = {NUMBERED(old): NUMBERED(new) for new, old in old_by_new.items()}
     texts = texts_of(spec)
     for name in ("disk", "nic"):
-        kept = (
-            x
-            for x in split_clauses(texts[name]).items()
-            if x[0] in names or not _NODE.fullmatch(x[0])
-        )
-        texts[name] = join_clauses(
-            {names.get(selector, selector): value for selector, value in kept}
-        )
-    places = places_of_new(spec.hardware, range(1, nodes + 1), (), sorted(same))
-    places |= {new: spec.hardware.region(old) for new, old in moved.items()}
-    return texts | {"regions": pinned(spec.regions, places, moved)}
+        clauses = {}
+        for selector, value in split_clauses(texts[name]).items():
+            if selector in new_names or not _NODE.fullmatch(selector):
+                clauses[new_names.get(selector, selector)] = value
+        texts[name] = join_clauses(clauses)
+    places = places_of_new(spec.hardware, range(1, nodes + 1), (), kept_voters)
+    places |= {new: spec.hardware.region(old) for new, old in old_learners.items()}
+    return texts | {"regions": pinned(spec.regions, places, old_learners)}
 
 
-def _over(before: str, given: str) -> str:
+def _overlaid(before: str, given: str) -> str:
+    """Return a setting with the `given` clauses on top. A clause for all nodes replaces the earlier ones."""
     clauses = split_clauses(given)
     return join_clauses(clauses if ALL in clauses else split_clauses(before) | clauses)
 
@@ -212,33 +246,36 @@ def _without_lost_regions(texts: Mapping[str, str], given: Mapping[str, str]) ->
     """Return the texts without what they say about the regions that a change removes."""
     regions = given.get("regions", texts["regions"])
     client = texts["client_region"]
-    moves_client = "client_region" in given or not regions
-    gone = _names(texts["regions"]) | ({client} if moves_client else set())
-    gone -= {*_names(regions), given.get("client_region", "")}
-    trips = [x for x in re.split("[,;]", texts["round_trips"]) if _avoids(x, gone)]
-    devices = {
-        name: join_clauses(
-            {
-                x: v
-                for x, v in split_clauses(texts[name]).items()
-                if x.removeprefix(REGION) not in gone
-            }
-        )
-        for name in ("disk", "nic")
-    }
+    removed = _region_names(texts["regions"])
+    if "client_region" in given or not regions:
+        removed.add(client)
+    removed -= {*_region_names(regions), given.get("client_region", "")}
+    trips = [trip for trip in re.split("[,;]", texts["round_trips"]) if _avoids(trip, removed)]
+    devices = {}
+    for name in ("disk", "nic"):
+        clauses = split_clauses(texts[name]).items()
+        kept = {
+            selector: value
+            for selector, value in clauses
+            if selector.removeprefix(REGION) not in removed
+        }
+        devices[name] = join_clauses(kept)
     return devices | {
         "regions": regions,
         "round_trips": ",".join(trips) if regions else "",
-        "client_region": "" if client in gone else client,
+        "client_region": "" if client in removed else client,
     }
 
 
-def _names(regions: str) -> set[str]:
+def _region_names(regions: str) -> set[str]:
+    """Return the names in a text of regions, such as "us:2,eu:1". Raises `ValueError`."""
     try:
-        return set(notation.read_regions(regions)[0])
+        counts, _ = notation.read_regions(regions)
     except ValueError as error:
         raise ValueError(f"regions: {error}") from None
+    return set(counts)
 
 
 def _avoids(round_trip: str, regions: Collection[str]) -> bool:
+    """Tell whether a clause such as "us:eu=80ms" names none of these regions."""
     return all(ends.isdisjoint(regions) for ends in notation.read_round_trips(round_trip))

@@ -14,7 +14,9 @@ def leader_nodes(knobs: Knobs, voters: Collection[int]) -> tuple[int, ...]:
     if not (place := knobs.leader_region):
         return ()
     hardware = hardware_of(knobs)
-    return tuple(x for x in sorted(voters) if place in (hardware.region(x), NUMBERED(x)))
+    return tuple(
+        node for node in sorted(voters) if place in (hardware.region(node), NUMBERED(node))
+    )
 
 
 def check_leader_region(knobs: Knobs, voters: Collection[int]) -> None:

@@ -29,7 +29,9 @@ def load_regions(knobs: Knobs) -> tuple[str, ...]:
     if not knobs.load_regions or knobs.writes_records:
         return ()
     named = knobs.load_regions.split(",")
-    return tuple(x for x in hardware_of(knobs).regions if x in named or _ALL in named)
+    return tuple(
+        region for region in hardware_of(knobs).regions if region in named or _ALL in named
+    )
 
 
 def check_load_regions(knobs: Knobs) -> None:

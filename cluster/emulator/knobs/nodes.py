@@ -22,12 +22,16 @@ _WITH_OWN_KNOB: Final = ("commit", "gather_records", "gather_us", "commit_delay_
 
 
 def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
-    """Return the knobs that describe a policy."""
-    usual = asdict(_usual(policy))
+    """Return the knobs with the values that describe a log's sync policy.
+
+    The policy's fields that have no knob of their own go into `wal`, if they differ from the
+    default.
+    """
+    defaults = asdict(_usual(policy))
     others = ",".join(
         f"{name}={value}"
         for name, value in asdict(policy).items()
-        if value != usual[name] and name not in _WITH_OWN_KNOB
+        if value != defaults[name] and name not in _WITH_OWN_KNOB
     )
     (sync,) = (word for word, commit in _COMMITS.items() if commit == policy.commit)
     if sync != "naive":  # it has no batches, so these two knobs keep their values for later
@@ -37,18 +41,26 @@ def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
 
 
 def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
-    """Return the policy for the knobs of a cluster that began with `first`. Raises `UsageError`."""
+    """Return the log's sync policy for these knobs. `first` is the policy at the start. Raises `UsageError`."""
     has_batches = knobs.sync != "naive"
-    wait_us = round(knobs.wait_ms * 1000) * has_batches
-    own = f"commit={_COMMITS[knobs.sync]},gather_records={knobs.batch * has_batches},gather_us={wait_us}"
-    own += f",commit_delay_us={round(knobs.commit_delay_ms * 1000)}"
-    return _read(f"{knobs.wal},{own}{'' if wait_us else ',gather_bytes=0'}", _usual(first))
+    batch = knobs.batch if has_batches else 0
+    wait_us = round(knobs.wait_ms * 1000) if has_batches else 0
+    fields = [
+        knobs.wal,
+        f"commit={_COMMITS[knobs.sync]}",
+        f"gather_records={batch}",
+        f"gather_us={wait_us}",
+        f"commit_delay_us={round(knobs.commit_delay_ms * 1000)}",
+    ]
+    if not wait_us:
+        fields.append("gather_bytes=0")
+    return _read(",".join(fields), _usual(first))
 
 
 def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = OWN_TIMERS) -> Knobs:
     """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`.
 
-    `usual` are the default timers without emulated hardware.
+    `first` is the log's policy at the start, and `usual` are the default timers without emulated hardware.
     """
     values: dict[str, Any] = dict(changes)
     if (text := values.pop("wal", None)) is not None:
@@ -63,7 +75,8 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = O
         timers = refitted(timers_of(knobs), hardware_of(knobs), hardware_of(after), usual)
         knobs = replace(after, **timers._asdict())
         values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
-    check_timers(timers := following(timers_of(knobs), values))
+    timers = following(timers_of(knobs), values)
+    check_timers(timers)
     return replace(knobs, **values | timers._asdict())
 
 
@@ -73,7 +86,10 @@ def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:
 
 
 def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
-    """Return the change that leads to exactly `wanted`. It names all timers or none, so that none follows another."""
+    """Return the change that turns the knobs `now` into exactly `wanted`.
+
+    It names all timers or none, because a timer that is left out would adapt to the others.
+    """
     timers = Timers._fields if timers_of(wanted) != timers_of(now) else ()
     return {
         name: knob.of(wanted)
@@ -92,13 +108,18 @@ def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
 
 
 def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
-    """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest of the fullest region, and leaders last."""
+    """Choose the members that leave, so that `count` stay.
+
+    Unhealthy nodes leave first, then the newest ones of the fullest region, and leaders last.
+    """
     leaders = {frame.leader(group) for group in range(frame.groups)}
     healthy = frame.healthy()
-    order = sorted(members, key=lambda node: (node not in healthy, node not in leaders, node))
-    fullness = crowding(frame.hardware, order)
-    order.sort(key=lambda node: (node not in healthy, fullness[node]))
-    return tuple(sorted(order[count:]))
+    staying_first = sorted(
+        members, key=lambda node: (node not in healthy, node not in leaders, node)
+    )
+    fullness = crowding(frame.hardware, staying_first)
+    staying_first.sort(key=lambda node: (node not in healthy, fullness[node]))
+    return tuple(sorted(staying_first[count:]))
 
 
 def _usual(policy: SyncPolicy) -> SyncPolicy:
@@ -108,6 +129,7 @@ def _usual(policy: SyncPolicy) -> SyncPolicy:
 
 
 def _read(text: str, base: SyncPolicy) -> SyncPolicy:
+    """Return `base` with the log options of a text. Raises `UsageError`."""
     try:
         return policy_of_text(text, base)
     except ValueError as error:

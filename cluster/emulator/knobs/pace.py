@@ -21,7 +21,7 @@ def final_tempo(knobs: Knobs) -> Tempo:
 
 
 def publish(run_dir: Path, knobs: Knobs) -> None:
-    """Let new clients know whether the cluster is slow. They need no supervisor for that."""
+    """Create or remove the file that tells new clients that the cluster runs in slow motion."""
     with contextlib.suppress(OSError):  # they then repeat their requests too early, which is safe
         if knobs.slow:
             (run_dir / _MARK).touch()

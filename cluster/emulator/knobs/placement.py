@@ -1,5 +1,7 @@
 """Decides the region of each member, also when nodes join and leave. Pure.
 
+A text such as "us:2,eu:1" has *seats*: us, us, eu, which repeat for further nodes. A *pin* such as "n4=eu" overrides a seat.
+
 A node finds its region by its number (`Hardware.region`). But a user who writes "us:2,eu:1" means the present
 members in their order, and numbers are never used again. So the stored text names every node for which either rule
 would be wrong. Giving that text again then moves nobody. The counts leave permanent learners out, so these are always named.
@@ -16,12 +18,16 @@ from node.hardware.notation import join_clauses, read_regions, seats_of, split_c
 
 
 def size_of(regions: str) -> int:
-    """Return the number of nodes that a text counts; 0 if its regions take turns."""
-    return sum(count or 0 for count in read_regions(regions)[0].values())
+    """Return the number of nodes that a text such as "us:2,eu:1" counts; 0 if it has no counts."""
+    counts, _ = read_regions(regions)
+    return sum(count or 0 for count in counts.values())
 
 
 def seated(regions: str, members: Sequence[int], learners: Mapping[int, str] | None = None) -> str:
-    """Return the text to store for one that a user has given. `learners` keep their regions, if these remain."""
+    """Return the text to store for the regions that a user has given: the members take the seats in their order.
+
+    `learners` maps the permanent learners to their regions, which they keep if these remain.
+    """
     counts, placed = read_regions(regions)
     in_order = zip(sorted(members), cycle(seats_of(counts)))
     places = {node: placed.get(node, seat) for node, seat in in_order}
@@ -31,20 +37,23 @@ def seated(regions: str, members: Sequence[int], learners: Mapping[int, str] | N
 
 
 def pinned(regions: str, places: Mapping[int, str], learners: Collection[int] = ()) -> str:
-    """Return the text to store for members that are in these regions."""
-    if not (seats := seats_of(read_regions(regions)[0])):
+    """Return `regions` with the pins that keep each member in its region, as `places` gives it."""
+    counts, _ = read_regions(regions)
+    seats = seats_of(counts)
+    if not seats:
         return ""
-    voters = sorted(x for x in places.items() if x[0] not in learners)
-    pins = {
-        NUMBERED(node): region
-        for position, (node, region) in enumerate(voters)
-        if {seats[position % len(seats)], seats[(node - 1) % len(seats)]} != {region}
-    }
+    pins = {}
+    voters = sorted(node for node in places if node not in learners)
+    for position, node in enumerate(voters):
+        by_position = seats[position % len(seats)]
+        by_number = seats[(node - 1) % len(seats)]
+        if places[node] != by_position or places[node] != by_number:
+            pins[NUMBERED(node)] = places[node]
     pins |= {NUMBERED(node): places[node] for node in learners}
     if not pins and size_of(regions) not in (0, len(places)):
-        pins = {
-            NUMBERED(max(places)): places[max(places)]
-        }  # without a name, the counts must be exact
+        # A text without a pin must count the nodes exactly.
+        newest = max(places)
+        pins = {NUMBERED(newest): places[newest]}
     return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
 
 
@@ -61,7 +70,11 @@ def check_region(hardware: Hardware, region: str) -> None:
 def places_of_new(
     hardware: Hardware, new: Sequence[int], staying: Sequence[int], leaving: Sequence[int]
 ) -> dict[int, str]:
-    """A new node takes the region of the one that it replaces, or else the one that is furthest below its share."""
+    """Return the region of each new node.
+
+    A new node takes the region of the one that it replaces, or else the one that is furthest below
+    its share.
+    """
     places = dict(zip(new, map(hardware.region, leaving), strict=False))
     shares = Counter(hardware.seats)
     for node in new[len(places) :]:
@@ -75,9 +88,9 @@ def crowding(hardware: Hardware, nodes: Sequence[int]) -> dict[int, float]:
     """Return for each node how full its region is with the nodes before it. The highest should leave first."""
     shares = Counter(hardware.seats)
     sizes = Counter[str]()
-    found = {}
+    fullness = {}
     for node in nodes:
         region = hardware.region(node)
-        found[node] = sizes[region] / max(1, shares[region])
+        fullness[node] = sizes[region] / max(1, shares[region])
         sizes[region] += 1
-    return found
+    return fullness

@@ -34,8 +34,10 @@ _OF_TABLES: Final = {
 
 def preset_of(texts: Mapping[str, str]) -> str:
     """Return the name of the preset with these machines, wherever single nodes are; else `CUSTOM`."""
-    own = {**texts, "regions": split_clauses(texts["regions"]).get(ALL, "")}
-    return next((name for name, x in PRESETS.items() if {**_NOTHING, **x} == own), CUSTOM)
+    without_pins = {**texts, "regions": split_clauses(texts["regions"]).get(ALL, "")}
+    return next(
+        (name for name, preset in PRESETS.items() if {**_NOTHING, **preset} == without_pins), CUSTOM
+    )
 
 
 def locate(given: object, folder: Path = Path()) -> str:
@@ -69,13 +71,14 @@ def texts_in(given: object, folder: Path = Path()) -> dict[str, str]:
 
 
 def _of_document(document: dict[str, Any]) -> dict[str, str]:
+    """Return the five texts of a parsed TOML file: its preset, then its own keys, then its tables. Raises `ValueError`."""
     tables = {name: document.pop(name, {}) for name in _OF_TABLES}
     top = _checked("", document, ("preset", *SETTINGS))
     if (preset := top.pop("preset", NONE).lower()) not in PRESETS:
         raise ValueError(f"there is no preset {preset!r:.40}{choices(preset, PRESETS)}")
     texts = {**_NOTHING, **PRESETS[preset], **top}
     for kind, rows in tables.items():
-        if not (isinstance(rows, dict) and all(isinstance(x, dict) for x in rows.values())):
+        if not (isinstance(rows, dict) and all(isinstance(row, dict) for row in rows.values())):
             raise ValueError(f"{kind}: expected tables such as [node.n3] and [region.eu]")
         for name, row in rows.items():
             selector = REGION + name if kind == "region" else name
@@ -86,15 +89,19 @@ def _of_document(document: dict[str, Any]) -> dict[str, str]:
 
 
 def _checked(prefix: str, table: Mapping[str, Any], keys: tuple[str, ...]) -> dict[str, str]:
-    found = {}
+    """Return a TOML table with underscores in its keys. Raises `ValueError` unless it has only texts for `keys`.
+
+    `prefix` names the table in an error.
+    """
+    values = {}
     for key, value in table.items():
         if (name := key.replace("-", "_")) not in keys:
             raise ValueError(f"unknown key {prefix + key!r:.60}{choices(key, keys)}")
-        if name in found:
+        if name in values:
             raise ValueError(f"{prefix}{key} is given twice")
         if not isinstance(value, str):
             raise ValueError(
                 f'{prefix}{key}: expected a text as for `raftdeck up`, such as "2MB/s"'
             )
-        found[name] = value
-    return found
+        values[name] = value
+    return values

@@ -29,8 +29,9 @@ def layout_of(knobs: Knobs) -> Layout | None:
 
 def check_nodes(knobs: Knobs) -> None:
     """Raise `UsageError` unless the cluster has enough nodes for the log."""
-    needed = COPIES + knobs.coordinator
+    needed = COPIES + 1 if knobs.coordinator else COPIES
     if knobs.writes_records and knobs.nodes < needed:
         who = f"{COPIES} copies of each record"
-        who += " and a sequencer that stores nothing" if knobs.coordinator else ""
+        if knobs.coordinator:
+            who += " and a sequencer that stores nothing"
         raise UsageError(f"{who} need {needed} nodes, not {knobs.nodes}")

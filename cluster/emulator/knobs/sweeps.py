@@ -42,21 +42,23 @@ def read_plan(
         raise UsageError(f"values: expected a list, as in [3, 5, 7], got {type(values).__name__}")
     knob = KNOBS[name]
     given = [*values] or knob.swept or knob.steps
-    found = tuple(read_changes({name: value}, kind)[name] for value in given)
-    if twice := [value for at, value in enumerate(found) if value in found[:at]]:
+    parsed = tuple(read_changes({name: value}, kind)[name] for value in given)
+    if twice := [value for index, value in enumerate(parsed) if value in parsed[:index]]:
         raise UsageError(f"{knob.label}: the sweep has {knob.show(twice[0])} twice")
-    if not 2 <= len(found) <= VALUES_MAX:
+    if not 2 <= len(parsed) <= VALUES_MAX:
         raise UsageError(f"a sweep takes 2 to {VALUES_MAX} values, as in: {usual_text(knob)}")
     if type(rounds) is not int or not 1 <= rounds <= ROUNDS_MAX:
         raise UsageError(f"rounds: choose from 1 to {ROUNDS_MAX}")
-    return SweepPlan(knob, found, rounds)
+    return SweepPlan(knob, parsed, rounds)
 
 
 def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -> SweepPlan:
     """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
     name, has_values, rest = text.partition("=")
     name = name.strip().lower().removeprefix("--")
-    name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
+    name = next(
+        (knob.name for knob in KNOBS.values() if knob.label == name), name.replace("-", "_")
+    )
     values = (
         [word.strip() for word in rest.split("|" if "|" in rest else ",")] if has_values else []
     )
@@ -72,12 +74,14 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
 def usual_text(knob: Knob) -> str:
     """Return the sweep of a knob's usual values, as `parse_plan` reads it."""
     values = [knob.show(value).replace(" ", "") for value in knob.swept or knob.steps]
-    between = "|" if any("," in value for value in values) else ","
-    return f"{knob.flag.removeprefix('--')}={between.join(values)}"
+    separator = "|" if any("," in value for value in values) else ","
+    return f"{knob.flag.removeprefix('--')}={separator.join(values)}"
 
 
 def host_warning(sweep: Sweep) -> str:
-    """Name the values whose figures are the host's, and not those of emulated hardware; empty if there are none."""
-    if not (limited := sweep.host_limited) or not (knob := KNOBS.get(sweep.knob)):
+    """Name the values at which this computer, and not the emulated hardware, limited the results; or return ""."""
+    limited = sweep.host_limited
+    knob = KNOBS.get(sweep.knob)
+    if not limited or knob is None:
         return ""
     return f"computer too slow at {knob.label} {' and '.join(map(knob.show, limited))}"

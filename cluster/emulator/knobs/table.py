@@ -75,18 +75,9 @@ class Knob:
     @property
     def is_simulated(self) -> bool:
         """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
-        return self.name in (
-            "sync",
-            "batch",
-            "wait_ms",
-            "commit_delay_ms",
-            "nodes",
-        ) or self.part in (
-            "pace",
-            "timers",
-            "leader",
-            "hardware",
-        )
+        if self.part in ("pace", "timers", "leader", "hardware"):
+            return True
+        return self.name in ("sync", "batch", "wait_ms", "commit_delay_ms", "nodes")
 
     @property
     def values(self) -> str:
@@ -96,10 +87,9 @@ class Knob:
         if self.kind == "POLICY":
             return "as for `up --wal`"
         if self.kind == "TEXT":
-            return " | ".join(str(x) or NONE for x in self.steps) + ", or your own"
-        return " to ".join(map(self.show, self.limits)) + (
-            ", or unlimited" if self.may_be_unlimited else ""
-        )
+            return " | ".join(str(step) or NONE for step in self.steps) + ", or your own"
+        span = " to ".join(map(self.show, self.limits))
+        return f"{span}, or unlimited" if self.may_be_unlimited else span
 
     def of(self, knobs: Knobs) -> Value:
         """Return this knob's value."""
@@ -134,10 +124,11 @@ class Knob:
             for unit, size in (("MiB", MIB), ("MB", 10**6), ("KiB", 1024), ("kB", 1000)):
                 if value and not value % size:
                     return f"{value // size} {unit}"
-        digits = re.sub(r"^([1-9]\d{0,2}\.\d{3})$", r"\g<1>0", f"{value:.10g}")  # not as thousands
-        return digits + {"BYTES": " B", "MS": " ms", "RATE": "/s", "PERCENT": " %"}.get(
-            self.kind, ""
-        )
+        digits = f"{value:.10g}"
+        if re.fullmatch(r"[1-9]\d{0,2}\.\d{3}", digits):
+            digits += "0"  # "1.234" could be taken for 1,234
+        suffixes = {"BYTES": " B", "MS": " ms", "RATE": "/s", "PERCENT": " %"}
+        return digits + suffixes.get(self.kind, "")
 
     def turned(self, value: Value, direction: int) -> Value:
         """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
@@ -145,18 +136,27 @@ class Knob:
             return self._turned_rate(str(value), direction)
         steps = self.steps[::direction]
         rank = self._rank(value)
-        return next((x for x in steps if self._rank(x) * direction > rank * direction), value)
+        return next(
+            (step for step in steps if self._rank(step) * direction > rank * direction), value
+        )
 
     def _turned_rate(self, text: str, direction: int) -> str:
-        """Turn only the rate with which a text begins. Other texts have no order, and stay."""
-        first = re.split("[,;]", text)[0]
+        """Return a disk or NIC text with its leading rate at the next step up (1) or down (-1).
+
+        Other texts have no order, and stay as they are.
+        """
+        if self.name not in ("disk", "nic"):
+            return text
+        rate_text = re.split("[,;]", text)[0]
         try:
-            rate = read_disk(first).bytes_per_s if self.name in ("disk", "nic") else 0
+            rate = read_disk(rate_text).bytes_per_s
         except ValueError:  # it begins with a selector or a direction
             return text
-        steps = (str(x) for x in self.steps[::direction] if x and rate)
-        further = (x for x in steps if (read_disk(x).bytes_per_s - rate) * direction > 0)
-        return next(further, first) + text.removeprefix(first)
+        if rate:
+            for step in map(str, self.steps[::direction]):
+                if step and (read_disk(step).bytes_per_s - rate) * direction > 0:
+                    return step + text.removeprefix(rate_text)
+        return text
 
     def warning(self, value: Value) -> str:
         """Say why a value needs a confirmation; empty if it needs none."""
@@ -191,11 +191,13 @@ class Knob:
         )
 
     def _rank(self, value: Value) -> float:
+        """Return a number that orders the knob's values: a word's position among `steps`, or the number itself."""
         if isinstance(value, str):
             return self.steps.index(value) if value in self.steps else -1
         return float("inf") if self.may_be_unlimited and not value else value
 
     def _word(self, word: str) -> Value:
+        """Return the value of a switch or a word knob for a word in lower case. Raises `ValueError`."""
         value = _SWITCH.get(word) if self.kind == "SWITCH" else self.synonyms.get(word, word)
         if value is None or value not in self.steps:
             valid = choices(word, map(self.show, self.steps))
@@ -203,16 +205,17 @@ class Knob:
         return value
 
     def _number(self, given: object) -> float:
+        """Return a number within the knob's limits, from a number or a text with a unit. Raises `ValueError`."""
         number = given
-        is_whole = self.kind in ("N", "BYTES", "PERCENT")
+        is_integer = self.kind in ("N", "BYTES", "PERCENT")
         if isinstance(given, str):
             if self.may_be_unlimited and given.strip().lower() in ("unlimited", "max"):
                 return 0
             if given.startswith("-"):
-                number = -1
+                number = -1  # below every limit, so it is refused with the valid range
             elif self.kind == "PERCENT":
                 number = read_whole(given.strip().removesuffix("%").strip(), "count")
-            elif is_whole:
+            elif is_integer:
                 number = read_whole(given, "count" if self.kind == "N" else "bytes")
             else:
                 number = float(read_quantity(given, "ms" if self.kind == "MS" else "count/s"))
@@ -221,7 +224,7 @@ class Knob:
             if not number.is_integer():
                 raise ValueError(f"{reprlib.repr(given)} is not valid; give whole milliseconds")
             number = int(number)
-        if type(number) is int or (type(number) is float and not is_whole):  # noqa: SIM102
+        if type(number) is int or (type(number) is float and not is_integer):  # noqa: SIM102
             if low <= number <= high or (self.may_be_unlimited and not number):
                 return number
         raise ValueError(f"{reprlib.repr(given)} is not valid; choose from {self.values}")
@@ -292,7 +295,11 @@ def check_knobs(names: Iterable[str], kind: NodeKind) -> None:
 
 
 def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:
-    """Add what a change implies: raftdeck can slow down the disk of a real server only in power-loss mode."""
+    """Return a change with what it implies for a real server, whose disk only power-loss mode can slow down.
+
+    An emulated disk or a sync time switches the mode on. Switching the mode off resets the sync
+    time. Raises `UsageError` for a change that asks for both.
+    """
     if not kind.needs_watcher:
         return dict(changes)
     preset = merged(texts_of(knobs), {"hardware": changes.get("hardware")})
@@ -311,7 +318,7 @@ def describe_change(before: Knobs, after: Knobs) -> str:
     """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
     return "; ".join(
         f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
-        for knob in sorted(_ROWS, key=lambda x: x.part != "hardware")  # timers only follow it
+        for knob in sorted(_ROWS, key=lambda knob: knob.part != "hardware")  # timers only follow it
         if knob.of(before) != knob.of(after)
         and (knob.name != "hardware" or after.hardware in PRESETS)
     )

@@ -27,26 +27,38 @@ def timers_of(settings: Knobs | NodeSettings) -> Timers:
 
 
 def following(before: Timers, given: Mapping[str, Any]) -> Timers:
-    """Return the timers after a change. The range keeps its proportion, and the heartbeat stays well below it."""
-    beat, low, high = (given.get(name, old) for name, old in before._asdict().items())
+    """Return the timers after a change. Those that are not `given` adapt to those that are.
+
+    The range of the election timeout keeps its proportion, and the heartbeat stays well below it.
+    """
+    heartbeat, timeout_min, timeout_max = (
+        given.get(name, old) for name, old in before._asdict().items()
+    )
     ratio = before.election_ms_max / before.election_ms_min
     if "election_ms_min" not in given:
-        if high < low:
-            low = max(2, round(high / ratio))
-        if "heartbeat_ms" in given and beat >= low:
-            low = min(BEATS * beat, given.get("election_ms_max", TIMER_MS_MAX))
+        if timeout_max < timeout_min:
+            timeout_min = max(2, round(timeout_max / ratio))
+        if "heartbeat_ms" in given and heartbeat >= timeout_min:
+            timeout_min = min(BEATS * heartbeat, given.get("election_ms_max", TIMER_MS_MAX))
     if "election_ms_max" not in given:
-        high = min(round(low * ratio), TIMER_MS_MAX)
-    if "heartbeat_ms" not in given and low != before.election_ms_min:
-        was_usual = beat == _usual_beat(before.election_ms_min)
-        beat = _usual_beat(low) if was_usual else min(beat, max(1, low // BEATS))
-    return Timers(beat, low, high)
+        timeout_max = min(round(timeout_min * ratio), TIMER_MS_MAX)
+    if "heartbeat_ms" not in given and timeout_min != before.election_ms_min:
+        was_default = heartbeat == _usual_beat(before.election_ms_min)
+        heartbeat = (
+            _usual_beat(timeout_min)
+            if was_default
+            else min(heartbeat, max(1, timeout_min // BEATS))
+        )
+    return Timers(heartbeat, timeout_min, timeout_max)
 
 
 def with_fitting_timers(
     given: Mapping[str, Any], base: NodeSettings | None = None
 ) -> dict[str, Any]:
-    """Complete the settings of a new cluster, if their timers contradict the others of `base` or the defaults."""
+    """Return the settings of a new cluster, with all three timers if the given ones need the others to adapt.
+
+    The other timers come from `base`, or else from the defaults.
+    """
     before = timers_of(base or NodeSettings())
     wanted = Timers(*(given.get(name, old) for name, old in before._asdict().items()))
     is_valid = all(type(ms) is int and 0 < ms <= TIMER_MS_MAX for ms in wanted)
@@ -64,22 +76,30 @@ def usual_timers(settings: NodeSettings, *, slow: bool = False) -> Timers:
 def fitting_timers(hardware: Hardware, usual: Timers = OWN_TIMERS) -> Timers:
     """Return the default timers for emulated machines: the `usual` ones, unless the machines need longer ones."""
     needed_ns = _VOTES * (vote_ns(hardware) + _queue_ns(hardware))
-    low = -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS
-    if low <= max(ELECTION_MS[0], usual.election_ms_min):
+    steps = -(-needed_ns // (_STEP_MS * MS))  # rounded up
+    timeout_ms = steps * _STEP_MS
+    if timeout_ms <= max(ELECTION_MS[0], usual.election_ms_min):
         return usual
-    return Timers(max(Knobs().heartbeat_ms, low // 6), low, 2 * low)
+    return Timers(max(Knobs().heartbeat_ms, timeout_ms // 6), timeout_ms, 2 * timeout_ms)
 
 
 def refitted(
     timers: Timers, before: Hardware, after: Hardware, usual: Timers = OWN_TIMERS
 ) -> Timers:
-    """Return the timers on other hardware. Default timeouts become its defaults, and so does a default heartbeat."""
-    old = fitting_timers(before, usual)
-    new = fitting_timers(after, usual)
-    if timers._replace(heartbeat_ms=old.heartbeat_ms) != old:
+    """Return the timers after a change of hardware.
+
+    Timeouts that a user has chosen stay, with their heartbeat. Default ones become the new
+    hardware's defaults, and a chosen heartbeat stays if it is below them.
+    """
+    old_default = fitting_timers(before, usual)
+    new_default = fitting_timers(after, usual)
+    has_default_timeouts = timers._replace(heartbeat_ms=old_default.heartbeat_ms) == old_default
+    if not has_default_timeouts:
         return timers
-    is_chosen = old.heartbeat_ms != timers.heartbeat_ms < new.election_ms_min
-    return new._replace(heartbeat_ms=timers.heartbeat_ms) if is_chosen else new
+    has_chosen_heartbeat = timers.heartbeat_ms != old_default.heartbeat_ms
+    if has_chosen_heartbeat and timers.heartbeat_ms < new_default.election_ms_min:
+        return new_default._replace(heartbeat_ms=timers.heartbeat_ms)
+    return new_default
 
 
 def names_timeouts(given: Mapping[str, Any]) -> bool:
@@ -100,14 +120,16 @@ def timer_warning(timers: Timers, hardware: Hardware) -> str:
 
 def answer_s(hardware: Hardware) -> float:
     """Return how long emulated machines may need for a write, with the worst leader; 0 without emulation."""
-    trips = (hardware.round_trip_ns(hardware.client_region, x) for x in hardware.regions)
+    trips = (hardware.round_trip_ns(hardware.client_region, region) for region in hardware.regions)
     return (max(trips, default=0) + vote_ns(hardware) + _queue_ns(hardware)) / SECOND
 
 
 def _queue_ns(hardware: Hardware) -> int:
     """Return how long a message may wait at the slowest NIC and disk."""
     rates = (
-        x for card in hardware.cards.values() for x in (card.out_bytes_per_s, card.in_bytes_per_s)
+        rate
+        for nic in hardware.cards.values()
+        for rate in (nic.out_bytes_per_s, nic.in_bytes_per_s)
     )
     nic_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
     disk_ns = max((disk.busy_ns(_QUEUE_BYTES) for disk in hardware.disks.values()), default=0)
@@ -117,8 +139,12 @@ def _queue_ns(hardware: Hardware) -> int:
 def vote_ns(hardware: Hardware) -> int:
     """Return the longest round trip between nodes, with a sync at each end."""
     regions = {*hardware.seats, *hardware.placed.values()}
-    trip = max((hardware.round_trip_ns(a, b) for a in regions for b in regions), default=0)
-    return trip + 2 * max((x.sync_ns + x.busy_ns(1) for x in hardware.disks.values()), default=0)
+    trip = max(
+        (hardware.round_trip_ns(start, end) for start in regions for end in regions), default=0
+    )
+    return trip + 2 * max(
+        (disk.sync_ns + disk.busy_ns(1) for disk in hardware.disks.values()), default=0
+    )
 
 
 def check_timers(timers: Timers) -> None:
@@ -135,4 +161,5 @@ def _is_ordered(timers: Timers) -> bool:
 
 
 def _usual_beat(timeout_ms: int) -> int:
+    """Return the default heartbeat in ms for a shortest election timeout."""
     return max(1, min(Knobs().heartbeat_ms, timeout_ms // BEATS))

@@ -63,90 +63,105 @@ def cast(
 
     If it would grow beyond `film.bytes_max`, it ends early, with a marker that says so.
     """
-    waiting = iter(events)
-    event = next(waiting, None)
-    begin = -1
-    at = 0.0
-    used = 0
-    before: list[str] = []
+    later_events = iter(events)
+    event = next(later_events, None)
+    begin_ms = -1
+    time_s = 0.0
+    used_bytes = 0
+    previous_picture: list[str] = []
     for frame in frames:
         lines: list[str] = []
-        if begin < 0:
-            begin = frame.unix_ms
-            lines.append(_head(film, begin))
-        at = (frame.unix_ms - begin) / 1000
+        if begin_ms < 0:
+            begin_ms = frame.unix_ms
+            lines.append(_header_line(film, begin_ms))
+        time_s = (frame.unix_ms - begin_ms) / 1000
         while event is not None and event.unix_ms <= frame.unix_ms:
-            moment = min(at, max(0.0, (event.unix_ms - begin) / 1000))
-            lines.append(_line(moment, "m", printable(event.text)))
-            event = next(waiting, None)
+            event_s = min(time_s, max(0.0, (event.unix_ms - begin_ms) / 1000))
+            lines.append(_line(event_s, "m", printable(event.text)))
+            event = next(later_events, None)
         picture = draw(frame).splitlines()[: film.height]
         picture += [""] * (film.height - len(picture))
-        if painted := _changes(before, picture, film.width):
-            lines.append(_line(at, "o", painted))
-        before = picture
-        used += sum(len(line.encode()) + 1 for line in lines)
-        if used > film.bytes_max:
-            yield _line(at, "m", f"truncated: the animation has reached {film.bytes_max >> 20} MiB")
+        if painted := _picture_changes(previous_picture, picture, film.width):
+            lines.append(_line(time_s, "o", painted))
+        previous_picture = picture
+        used_bytes += sum(len(line.encode()) + 1 for line in lines)
+        if used_bytes > film.bytes_max:
+            yield _line(
+                time_s, "m", f"truncated: the animation has reached {film.bytes_max >> 20} MiB"
+            )
             break
         yield from lines
-    if begin >= 0:
-        yield _line(at, "o", f"\x1b[{film.height};1H{_END}")
+    if begin_ms >= 0:
+        yield _line(time_s, "o", f"\x1b[{film.height};1H{_END}")
 
 
-def _head(film: Film, begin_ms: int) -> str:
-    head: dict[str, Any] = {"version": 2, "width": film.width, "height": film.height}
-    head |= {"timestamp": begin_ms // 1000, "env": {"TERM": "xterm-256color"}}
+def _header_line(film: Film, begin_ms: int) -> str:
+    """Return the first line of an asciicast."""
+    header: dict[str, Any] = {
+        "version": 2,
+        "width": film.width,
+        "height": film.height,
+        "timestamp": begin_ms // 1000,
+        "env": {"TERM": "xterm-256color"},
+    }
     if film.idle_s:
-        head["idle_time_limit"] = film.idle_s
-    return json.dumps(
-        head | ({"title": printable(film.title)} if film.title else {}), ensure_ascii=False
-    )
+        header["idle_time_limit"] = film.idle_s
+    if film.title:
+        header["title"] = printable(film.title)
+    return json.dumps(header, ensure_ascii=False)
 
 
-def _line(at: float, code: str, text: str) -> str:
-    return json.dumps([round(at, 3), code, text], ensure_ascii=False)
+def _line(time_s: float, code: str, text: str) -> str:
+    return json.dumps([round(time_s, 3), code, text], ensure_ascii=False)
 
 
-def _changes(before: list[str], after: list[str], width: int) -> str:
+def _picture_changes(before: list[str], after: list[str], width: int) -> str:
     """Return the text that changes one picture into another."""
-    found = "" if before else _BEGIN
+    output = "" if before else _BEGIN
     old_rows = before or [""] * len(after)
-    for at, (old, new) in enumerate(zip(old_rows, after, strict=True)):
+    for row, (old, new) in enumerate(zip(old_rows, after, strict=True)):
         if new != old:
-            found += _row_changes(at, _cells(old, width), _cells(new, width))
-    return found
+            output += _row_changes(row, _cells(old, width), _cells(new, width))
+    return output
 
 
 def _row_changes(row: int, old: list[_Cell], new: list[_Cell]) -> str:
-    """Return the text that changes one row into another.
+    """Return the terminal output that changes one row into another.
 
-    A few unchanged cells cost less than moving the cursor.
+    Fewer than `GAP` unchanged cells between two changes are written again, which costs less than
+    moving the cursor.
     """
-    changed = [at for at, cell in enumerate(new) if cell != old[at]]
-    found = ""
+    changed_columns = [column for column, cell in enumerate(new) if cell != old[column]]
+    output = ""
     style = ""
-    last = -GAP
-    for at in changed:
-        if at - last >= GAP:
-            found += f"{_PLAIN if found else ''}\x1b[{row + 1};{at + 1}H"
+    last_written = -GAP
+    for column in changed_columns:
+        if column - last_written >= GAP:
+            if output:
+                output += _PLAIN
+            output += f"\x1b[{row + 1};{column + 1}H"  # moves the cursor
             style = ""
-            last = at - 1
-        for sign_style, sign in new[last + 1 : at + 1]:
-            if sign_style != style:
-                found += (_PLAIN if style else "") + sign_style
-                style = sign_style
-            found += sign
-        last = at
-    return found + _PLAIN if found else ""
+            last_written = column - 1
+        for cell_style, char in new[last_written + 1 : column + 1]:
+            if cell_style != style:
+                if style:
+                    output += _PLAIN
+                output += cell_style
+                style = cell_style
+            output += char
+        last_written = column
+    return output + _PLAIN if output else ""
 
 
 def _cells(line: str, width: int) -> list[_Cell]:
-    """Return a line as this many cells, each with its colours and its sign."""
-    found: list[_Cell] = []
+    """Return a line as `width` cells, each with its escape codes for colours and its character."""
+    cells: list[_Cell] = []
     style = ""
-    for place, part in enumerate(_STYLE.split(line)):
-        if place % 2:
-            style = "" if part == _PLAIN else style + part
+    for index, piece in enumerate(_STYLE.split(line)):
+        is_escape_code = index % 2 == 1  # the split alternates between texts and codes
+        if is_escape_code:
+            style = "" if piece == _PLAIN else style + piece
         else:
-            found += [(style, sign) for sign in printable(part)]
-    return found[:width] + [("", " ")] * (width - len(found))
+            cells += [(style, char) for char in printable(piece)]
+    padding = [("", " ")] * (width - len(cells))
+    return cells[:width] + padding

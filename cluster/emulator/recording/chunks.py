@@ -83,6 +83,7 @@ def chunk_runs(place: Path) -> tuple[list[ChunkRun], list[str]]:
 
 
 def _header(start: bytes) -> tuple[str, RunHeader]:
+    """Return the run's name and header from the first bytes of a file. Raises if they are damaged."""
     magic, length, crc = _HEAD.unpack_from(start)
     body = start[_HEAD.size : _HEAD.size + length]
     if magic != _MAGIC or zlib.crc32(body) != crc:
@@ -114,10 +115,11 @@ def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
 
 
 def _insert(database: sqlite3.Connection, content: bytes) -> int:
-    """Add the records of one file. Return where the readable ones end."""
-    end: int = _HEAD.size + _HEAD.unpack_from(content)[1]
+    """Add the records of one file to the database. Return the offset at which the readable ones end."""
+    _magic, header_length, _crc = _HEAD.unpack_from(content)
+    end: int = _HEAD.size + header_length
     [(last_ms,)] = database.execute("SELECT ifnull(max(unix_ms), 0) FROM frames").fetchall()
-    full = None
+    last_full_id = None
     try:
         for kind, unix_ms, sequence, body in _records(content, end):
             if kind == _EVENTS:
@@ -130,31 +132,32 @@ def _insert(database: sqlite3.Connection, content: bytes) -> int:
                 last_ms = max(last_ms, unix_ms)  # the clock may have been set back
                 added = database.execute(
                     "INSERT INTO frames VALUES (NULL, 1, ?, ?, 0, ?, ?)",
-                    (last_ms, sequence, None if kind == _FULL else full, body),
+                    (last_ms, sequence, None if kind == _FULL else last_full_id, body),
                 )
-                full = added.lastrowid if kind == _FULL else full
+                last_full_id = added.lastrowid if kind == _FULL else last_full_id
             end += _RECORD.size + len(body)
     except (msgspec.ValidationError, *MALFORMED):
         return end
     return end
 
 
-def _records(content: bytes, at: int) -> Iterator[tuple[int, int, int, bytes]]:
-    while at + _RECORD.size <= len(content):
-        length, crc, kind, unix_ms, sequence = _RECORD.unpack_from(content, at)
-        end = at + _RECORD.size + length
-        if end > len(content) or zlib.crc32(content[at + _CHECKED_FROM : end]) != crc:
+def _records(content: bytes, offset: int) -> Iterator[tuple[int, int, int, bytes]]:
+    """Yield the kind, time, sequence and body of each record from an offset, until one is truncated or damaged."""
+    while offset + _RECORD.size <= len(content):
+        length, crc, kind, unix_ms, sequence = _RECORD.unpack_from(content, offset)
+        end = offset + _RECORD.size + length
+        if end > len(content) or zlib.crc32(content[offset + _CHECKED_FROM : end]) != crc:
             return
-        yield kind, unix_ms, sequence, content[at + _RECORD.size : end]
-        at = end
+        yield kind, unix_ms, sequence, content[offset + _RECORD.size : end]
+        offset = end
 
 
 def frame_document(body: bytes, full: bytes | None) -> tuple[int, dict[str, Any]]:
     """Return `events_to` and the encoded frame of a record. `full` is the base of a DELTA record."""
     document = _unpacked(body) if full is None else _changed(_unpacked(full), _unpacked(body))
-    for part in document["nodes"]:
-        if part["snapshot"]:
-            for group in part["snapshot"]["groups"]:
+    for node in document["nodes"]:
+        if node["snapshot"]:
+            for group in node["snapshot"]["groups"]:
                 group["quiescent"] = group.pop("resting", False)
     return document.pop("events_to"), document
 
@@ -164,20 +167,20 @@ def _unpacked(body: bytes) -> Any:
 
 
 def _changed(old: Any, change: Any) -> Any:
-    """Apply a change in place.
+    """Apply the change of a DELTA record to a value, in place, and return the new value.
 
-    It is a scalar (the new value), a map from the position of a key to its change, `[0, new value]`, or
-    `[1, {index: change}]` for a list.
+    A change is a scalar (the new value), a map from the position of a key to its change, `[0, new
+    value]`, or `[1, {index: change}]` for a list.
     """
     if isinstance(change, dict):
         keys = list(old)
-        inner = {keys[position]: each for position, each in change.items()}
+        changes_by_key = {keys[position]: inner_change for position, inner_change in change.items()}
     elif not isinstance(change, list):
         return change
     elif change[0] == 0:
         return change[1]
     else:
-        inner = change[1]
-    for key, each in inner.items():
-        old[key] = _changed(old[key], each)
+        changes_by_key = change[1]
+    for key, item_change in changes_by_key.items():
+        old[key] = _changed(old[key], item_change)
     return old

@@ -13,49 +13,67 @@ from cluster.emulator.status.faults import FaultTruth
 _VERBS: Final = {"killed": "kill", "stopped": "stop", "frozen": "pause"}
 _ENDS: Final = ("started", "thawed", "removed")
 _LATER_MS: Final = (0, 200, 1_000)
-"""A fault stands, or is over, some time after its event."""
+"""Frames are read so long after each event, because they show a fault's start or end with a delay."""
 
 
 def inferred_commands(recording: Recording, names: NodeNames) -> list[RecordedCommand]:
-    """Return the faults that a frame or the event of a process shows, and their ends, by time."""
+    """Return the commands that began and ended the faults of a run, in the order of time.
+
+    A fault is known from a frame that shows it, or else from the event of a process that a user
+    ended or froze.
+    """
     events = recording.events()
     if all(event.cause != "user" for event in events):
         return []
     faults: dict[int, FaultTruth] = {}
-    ends: dict[int, int] = {}
+    ended_ms: dict[int, int] = {}
     for unix_ms in sorted({event.unix_ms + later for event in events for later in _LATER_MS}):
         if frame := recording.frame_from(unix_ms):
-            standing = {fault.number: fault for fault in frame.faults}
-            faults |= standing
-            ends |= dict.fromkeys(faults.keys() - standing.keys() - ends.keys(), frame.unix_ms)
+            active = {fault.number: fault for fault in frame.faults}
+            faults |= active
+            ended_ms |= dict.fromkeys(
+                faults.keys() - active.keys() - ended_ms.keys(), frame.unix_ms
+            )
 
     def is_explained(event: Event) -> bool:
+        """Tell whether a known fault on the event's node can have caused the event."""
         return any(
             event.node in fault.nodes
             and not fault.action.startswith(("net-", "clock-", "client-"))
-            and fault.began_unix_ms <= event.unix_ms <= ends.get(number, event.unix_ms)
+            and fault.began_unix_ms <= event.unix_ms <= ended_ms.get(number, event.unix_ms)
             for number, fault in faults.items()
         )
 
-    rest = [x for x in events if x.cause == "user" and (x.kind in _ENDS or not is_explained(x))]
-    found = [
+    unexplained = [
+        event
+        for event in events
+        if event.cause == "user" and (event.kind in _ENDS or not is_explained(event))
+    ]
+    commands = [
         RecordedCommand(fault.began_unix_ms, fault.text, names.join(fault.nodes), number)
         for number, fault in faults.items()
     ]
-    found += [RecordedCommand(unix_ms, fault=number) for number, unix_ms in ends.items()]
-    found += _of_processes(rest, names, count(max(faults, default=0) + 1))
-    return sorted(found, key=lambda command: command.unix_ms)
+    commands += [RecordedCommand(unix_ms, fault=number) for number, unix_ms in ended_ms.items()]
+    commands += _of_processes(unexplained, names, count(max(faults, default=0) + 1))
+    return sorted(commands, key=lambda command: command.unix_ms)
 
 
 def _of_processes(
     events: Sequence[Event], names: NodeNames, numbers: Iterator[int]
 ) -> Iterator[RecordedCommand]:
-    for place, event in enumerate(events):
+    """Yield a command for each event that kills, stops or freezes a node, and one for the end of that fault.
+
+    `numbers` gives unused numbers of faults.
+    """
+    for index, event in enumerate(events):
         if event.kind not in _VERBS or event.node is None:
             continue
         name = names(event.node)
         number = next(numbers)
-        end = next((x for x in events[place:] if x.node == event.node and x.kind in _ENDS), None)
+        ends = (
+            later for later in events[index:] if later.node == event.node and later.kind in _ENDS
+        )
+        end = next(ends, None)
         if end is not None and end.kind == "removed":
             continue  # the knob `nodes` shows it
         yield RecordedCommand(event.unix_ms, f"node {_VERBS[event.kind]} {name}", name, number)

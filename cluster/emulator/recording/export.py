@@ -16,9 +16,9 @@ EXPORT_SCHEMA: Final = "raftdeck.export/1"
 def documents(frames: Iterable[ClusterFrame], events: Iterable[Event]) -> Iterator[dict[str, Any]]:
     """Yield the lines of `export --jsonl`: frames and events by time, each with its `type`."""
     merged: Iterable[Event | ClusterFrame] = heapq.merge(events, frames, key=attrgetter("unix_ms"))
-    for each in merged:
-        if isinstance(each, Event):
-            yield {"schema": EXPORT_SCHEMA, "type": "event"} | asdict(each)
+    for frame_or_event in merged:
+        if isinstance(frame_or_event, Event):
+            yield {"schema": EXPORT_SCHEMA, "type": "event"} | asdict(frame_or_event)
         else:
-            bare = user_document(each.with_events(()))
+            bare = user_document(frame_or_event.with_events(()))
             yield {"schema": EXPORT_SCHEMA, "type": "frame", "frame": bare}

@@ -66,37 +66,44 @@ class RunSummary:
 
 def list_recordings(place: Path) -> list[RunSummary]:
     """Return the runs in a data directory, a recording directory or one file, oldest first."""
-    earlier = [
+    chunked, _damage = chunk_runs(place)
+    summaries = [
         RunSummary(
-            number,
-            run.header,
-            run.paths[0],
-            0,
-            sum(path.stat().st_size for path in run.paths),
+            number=number,
+            header=run.header,
+            path=run.paths[0],
+            key=0,
+            bytes=sum(path.stat().st_size for path in run.paths),
             paths=tuple(run.paths),
         )
-        for number, run in enumerate(chunk_runs(place)[0], 1)
+        for number, run in enumerate(chunked, 1)
     ]
-    found = _open_at(place)
-    if found is None:
-        return earlier
-    path, database = found
-    sizes = "SELECT runs.*, (SELECT sum(length(data)) FROM frames WHERE run = runs.id) FROM runs"
+    opened = _open_at(place)
+    if opened is None:
+        return summaries
+    path, database = opened
+    with_sizes = (
+        "SELECT runs.*, (SELECT sum(length(data)) FROM frames WHERE run = runs.id) FROM runs"
+    )
     with closing(database):
-        runs = _rows(database, path, f"{sizes} ORDER BY id")
-    return earlier + [
-        RunSummary(number, RunHeader(*header), path, key, size or 0, paths=(path,))
-        for number, (key, *header, size) in enumerate(runs, len(earlier) + 1)
-    ]
+        rows = _rows(database, path, f"{with_sizes} ORDER BY id")
+    for key, *header, size in rows:
+        number = len(summaries) + 1
+        summaries.append(
+            RunSummary(number, RunHeader(*header), path, key, size or 0, paths=(path,))
+        )
+    return summaries
 
 
 def _open_at(place: Path) -> tuple[Path, sqlite3.Connection] | None:
+    """Return the path and the connection of the SQLite recording in or at `place`; None if there is none."""
     path = _path_at(place)
     database = None if path is None else open_to_read(path)
     return None if path is None or database is None else (path, database)
 
 
 def _path_at(place: Path) -> Path | None:
+    """Return the SQLite file in a data directory or recording directory, or `place` if it is such a file."""
     if place.is_file():
         return None if is_chunk(place) else place
     found = (place / RECORDING_DIRECTORY / RECORDING_FILE, place / RECORDING_FILE)
@@ -106,7 +113,7 @@ def _path_at(place: Path) -> Path | None:
 def _rows(
     database: sqlite3.Connection, path: Path, query: str, parameters: Iterable[Any] = ()
 ) -> list[Any]:
-    """Return all rows at once, because an open query would make the recorder's log grow."""
+    """Run a query, and return all its rows at once, because an open query would make the recorder's log grow."""
     try:
         return database.execute(query, tuple(parameters)).fetchall()
     except READ_ERRORS as error:
@@ -114,6 +121,7 @@ def _rows(
 
 
 def _no_run(place: Path, number: int | None, count: int) -> CommandError:
+    """Return the error for a run that is not among the `count` runs of a recording."""
     which = f"no run {number}; there are {count}" if count else "nothing is recorded"
     if not count and place.is_file():
         which += f" in it; if it is a copy, also copy the original's -wal file to {place.name}-wal"
@@ -153,24 +161,27 @@ class Recording(Closing):
         `CommandError`: there is no recording (unknown), the file is not a recording (usage), or it is
         damaged or has a newer version (unfit).
         """
-        old, damage = chunk_runs(place)
-        if old and number is None:
+        version_1_runs, damage = chunk_runs(place)
+        if version_1_runs and number is None:
             number = len(list_recordings(place))
-        if number is not None and 1 <= number <= len(old):
-            database, cut = convert(old[number - 1])
-            recording = cls(old[number - 1].paths[0], database, number, earlier=number - 1)
+        if number is not None and 1 <= number <= len(version_1_runs):
+            database, record_damage = convert(version_1_runs[number - 1])
+            recording = cls(
+                version_1_runs[number - 1].paths[0], database, number, earlier=number - 1
+            )
             recording._is_converted = True
-            recording._chunk_damage = (*damage, *cut)
+            recording._chunk_damage = (*damage, *record_damage)
             return recording
         found = _open_at(place)
         if found is None:
-            if damage and not old:
+            if damage and not version_1_runs:
                 raise UnfitEnvironmentError(damage[0])
-            raise _no_run(place, number, len(old))
+            raise _no_run(place, number, len(version_1_runs))
+        path, database = found
         try:
-            recording = cls(*found, number, earlier=len(old))
+            recording = cls(path, database, number, earlier=len(version_1_runs))
         except CommandError:
-            found[1].close()
+            database.close()
             raise
         recording._chunk_damage = tuple(damage)
         return recording
@@ -187,19 +198,19 @@ class Recording(Closing):
             found = _rows(self._database, self.path, "PRAGMA quick_check(3)")
         except CommandError as error:
             return (str(error),)
-        own = (f"{self.path}: {words}" for (words,) in found if words != "ok")
-        return (*self._chunk_damage, *own)
+        problems = (f"{self.path}: {words}" for (words,) in found if words != "ok")
+        return (*self._chunk_damage, *problems)
 
     # --- frames -----------------------------------------------------------------------
 
     def __len__(self) -> int:
         """Return the number of frames."""
-        return len(self._find("1"))
+        return len(self._select_frames("1"))
 
     def span(self) -> tuple[int, int] | None:
         """Return the times of the first and the last frame (unix ms); None without frames."""
-        first = self._find("unix_ms", "ORDER BY unix_ms LIMIT 1")
-        last = self._find("unix_ms", "ORDER BY unix_ms DESC LIMIT 1")
+        first = self._select_frames("unix_ms", "ORDER BY unix_ms LIMIT 1")
+        last = self._select_frames("unix_ms", "ORDER BY unix_ms DESC LIMIT 1")
         return (first[0][0], last[0][0]) if first and last else None
 
     def latest(self) -> ClusterFrame | None:
@@ -213,7 +224,10 @@ class Recording(Closing):
     def frame_from(self, unix_ms: int) -> ClusterFrame | None:
         """Return the oldest frame from that time on; None if there is none."""
         condition = f"AND unix_ms >= ? ORDER BY unix_ms, sequence LIMIT {CHAIN_MAX + 1}"
-        return next(self._known(key for (key,) in self._find("id", condition, unix_ms)), None)
+        return next(
+            self._readable_frames(key for (key,) in self._select_frames("id", condition, unix_ms)),
+            None,
+        )
 
     def frames_since(self, sequence: int) -> Iterator[ClusterFrame]:
         """Yield the frames after a number, oldest first."""
@@ -226,38 +240,49 @@ class Recording(Closing):
     def moments(self, start_ms: int, end_ms: int) -> list[int]:
         """Return the times of the frames after one time and up to another. No frame is decompressed."""
         condition = "AND unix_ms > ? AND unix_ms <= ? ORDER BY unix_ms"
-        return [unix_ms for (unix_ms,) in self._find("unix_ms", condition, start_ms, end_ms)]
+        return [
+            unix_ms for (unix_ms,) in self._select_frames("unix_ms", condition, start_ms, end_ms)
+        ]
 
     def thinned(
         self, step_ms: int, start_ms: int = 0, end_ms: int | None = None
     ) -> Iterator[ClusterFrame]:
-        """Yield frames at this distance, frames with a new event, and the last one, from one time to another."""
-        condition = "AND unix_ms BETWEEN ? AND ? ORDER BY unix_ms, sequence"
-        found = self._find("unix_ms, id", condition, start_ms, max(start_ms, end_ms or 1 << 62))
-        times = [unix_ms for unix_ms, _ in found]
-        shown = {bisect_left(times, event.unix_ms) for event in self.events()}
-        shown.add(len(times) - 1)
-        last = -step_ms
-        for position, (unix_ms, key) in enumerate(found):
-            if unix_ms >= last + step_ms or position in shown:
-                last = unix_ms
-                yield from self._known([key])
+        """Yield a selection of the frames from one time to another.
 
-    def _find(self, columns: str, condition: str = "", *parameters: int) -> list[Any]:
+        These are frames at least `step_ms` apart, the first frame after each event, and the last
+        frame.
+        """
+        condition = "AND unix_ms BETWEEN ? AND ? ORDER BY unix_ms, sequence"
+        rows = self._select_frames(
+            "unix_ms, id", condition, start_ms, max(start_ms, end_ms or 1 << 62)
+        )
+        times = [unix_ms for unix_ms, _ in rows]
+        required = {bisect_left(times, event.unix_ms) for event in self.events()}
+        required.add(len(times) - 1)
+        last_ms = -step_ms
+        for position, (unix_ms, key) in enumerate(rows):
+            if unix_ms >= last_ms + step_ms or position in required:
+                last_ms = unix_ms
+                yield from self._readable_frames([key])
+
+    def _select_frames(self, columns: str, condition: str = "", *parameters: int) -> list[Any]:
+        """Return columns of this run's rows in the table `frames`. `condition` continues the WHERE clause."""
         query = f"SELECT {columns} FROM frames WHERE run = ? {condition}"  # noqa: S608  (both are texts of this class)
         return _rows(self._database, self.path, query, (self._run, *parameters))
 
     def _newest(self, condition: str = "", *parameters: int) -> ClusterFrame | None:
-        """Return the newest readable frame."""
+        """Return the newest readable frame that meets an SQL condition."""
         order = f"ORDER BY unix_ms DESC, sequence DESC LIMIT {CHAIN_MAX + 1}"
-        found = self._find("id", f"{condition} {order}", *parameters)
-        return next(self._known(key for (key,) in found), None)
+        found = self._select_frames("id", f"{condition} {order}", *parameters)
+        return next(self._readable_frames(key for (key,) in found), None)
 
     def _range(self, condition: str, *parameters: int) -> Iterator[ClusterFrame]:
-        found = self._find("id", f"{condition} ORDER BY unix_ms, sequence", *parameters)
-        return self._known(key for (key,) in found)
+        """Yield the readable frames that meet an SQL condition, oldest first."""
+        found = self._select_frames("id", f"{condition} ORDER BY unix_ms, sequence", *parameters)
+        return self._readable_frames(key for (key,) in found)
 
-    def _known(self, keys: Iterable[int]) -> Iterator[ClusterFrame]:
+    def _readable_frames(self, keys: Iterable[int]) -> Iterator[ClusterFrame]:
+        """Yield the frames with these ids, without the deleted and damaged ones."""
         for key in keys:
             frame = self._frame(key)
             if frame is not None:
@@ -273,18 +298,22 @@ class Recording(Closing):
         return frame.with_events(self._events_to(events_to))
 
     def _document(self, key: int) -> tuple[int, object]:
-        """Return `events_to` and the encoded frame."""
+        """Return the number of a frame's last event, and the encoded frame."""
         if self._is_converted:
-            full = "(SELECT data FROM frames AS other WHERE other.id = frames.base)"
-            return frame_document(*self._find(f"data, {full}", "AND id = ?", key)[0])
+            base_data = "(SELECT data FROM frames AS other WHERE other.id = frames.base)"
+            body, base = self._select_frames(f"data, {base_data}", "AND id = ?", key)[0]
+            return frame_document(body, base)
         events_to, packed = self._packed(key)
         return events_to, msgpack.unpackb(packed)
 
     def _read_packed(self, key: int) -> tuple[int, bytes]:
-        """Return `events_to` and the bytes of one frame. LookupError if it was deleted meanwhile."""
-        found = self._find("events_to, base, data", "AND id = ?", key)
-        events_to, base, data = found[0]
-        return events_to, decompress(data, self._packed(base)[1] if base else b"")
+        """Return the number of a frame's last event, and its decompressed bytes. LookupError if it was deleted."""
+        rows = self._select_frames("events_to, base, data", "AND id = ?", key)
+        events_to, base_key, data = rows[0]
+        base = b""
+        if base_key:  # the frame was compressed with that one as the dictionary
+            _, base = self._packed(base_key)
+        return events_to, decompress(data, base)
 
     # --- messages ---------------------------------------------------------------------
 
@@ -293,7 +322,8 @@ class Recording(Closing):
 
         Recordings before version 3 have none. A damaged part is shown as a gap.
         """
-        if _rows(self._database, self.path, "PRAGMA user_version")[0][0] < 3:
+        [(version,)] = _rows(self._database, self.path, "PRAGMA user_version")
+        if version < 3:
             return []
         end_ms = (1 << 62) if end_ms is None else end_ms
         query = (
@@ -339,10 +369,11 @@ class Recording(Closing):
         if not self._events or self._events[-1].sequence < sequence:
             self._read_events()
         end = bisect_right(self._events, sequence, key=lambda event: event.sequence)
-        return tuple(self._events[at] for at in range(max(0, end - EVENTS_MAX), end))
+        return tuple(self._events[index] for index in range(max(0, end - EVENTS_MAX), end))
 
 
 def _messages(first_ms: int, data: bytes) -> list[MessageRecord]:
+    """Decode one row of the table `messages`. A damaged row gives one record that marks the gap."""
     try:
         return msgspec.msgpack.decode(decompress(data, b""), type=list[MessageRecord])
     except (msgspec.DecodeError, *MALFORMED):

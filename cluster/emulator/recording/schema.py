@@ -1,6 +1,6 @@
 """The tables of a recording: one SQLite file for all runs of a cluster, `DATA/recording/recording.db`.
 
-A run is one life of a supervisor. Any SQLite tool can read the file, also while it is being written:
+A run lasts from the start of a supervisor to its end. Any SQLite tool can read the file, also while it is being written:
 
     sqlite3 recording.db "SELECT unix_ms, text, effect FROM events WHERE kind = 'killed'"
 
@@ -185,12 +185,12 @@ def open_temporary() -> sqlite3.Connection:
 
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
+    """Open a SQLite file in the mode "ro" (read only) or "rwc" (read, write and create)."""
     uri = f"{path.absolute().as_uri()}?mode={mode}"
     log = path.with_name(f"{path.name}-wal")
     if mode == "ro" and not log.exists() and not os.access(path.parent, os.W_OK):
-        uri += (
-            "&immutable=1"  # the directory is read-only, so SQLite could not create its lock file
-        )
+        # The directory is read-only, so SQLite could not create its lock file.
+        uri += "&immutable=1"
     database = sqlite3.connect(uri, uri=True, timeout=BUSY_S, check_same_thread=False)
     database.text_factory = _text
     return database
@@ -206,7 +206,7 @@ def _is_empty(database: sqlite3.Connection) -> bool:
 
 
 def _check(database: sqlite3.Connection, path: Path) -> int:
-    """Return the version of a recording that this release reads."""
+    """Return the version of a recording. Raises `CommandError` for another file, or a version that is too new."""
     [(application,)] = database.execute("PRAGMA application_id").fetchall()
     [(version,)] = database.execute("PRAGMA user_version").fetchall()
     if application != _APPLICATION:

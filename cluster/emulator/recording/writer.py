@@ -81,13 +81,13 @@ class Recorder:
         self._writer = _Writer(directory, header, bytes_max)
         self._queue: queue.Queue[_Item | None]
         self._queue = queue.Queue(QUEUE_MAX)
-        self._told = False
+        self._has_reported_gaps = False
         self._thread = threading.Thread(target=self._work, name="recorder", daemon=True)
         self._thread.start()
 
     @property
     def works(self) -> bool:
-        """Whether everything that was passed on is written."""
+        """Whether the recorder is writing. False from a failure until the next successful write."""
         return not self._writer.stopped
 
     @property
@@ -119,9 +119,9 @@ class Recorder:
             self._writer.commands.append(command)
 
     def news(self) -> str | None:
-        """Return, once each, that the recording has stopped, continues, or has gaps; None if nothing is new."""
-        if self.dropped and not self._told:
-            self._told = True
+        """Return the next message for the user: that the recording has stopped, resumed, or has gaps. None if there is none."""
+        if self.dropped and not self._has_reported_gaps:
+            self._has_reported_gaps = True
             return "gaps in the recording: the disk is too slow; the cluster keeps running"
         return self._writer.news.popleft() if self._writer.news else None
 
@@ -132,6 +132,7 @@ class Recorder:
         self._thread.join(CLOSE_S)
 
     def _work(self) -> None:
+        """Run the recorder's thread: write the queued frames until `close` queues None."""
         written_s = time.monotonic()
         while (item := self._queue.get()) is not None:
             if time.monotonic() - written_s > _IDLE_S:
@@ -158,7 +159,7 @@ class _Writer:
         self._database: sqlite3.Connection | None = None
         self._run = 0
         """The number of this run in the file."""
-        self._files: tuple[int, ...] = ()
+        self._inodes: tuple[int, ...] = ()
         """The inodes of the open files; empty until the first write."""
         self._last_ms = 0
         self._base: tuple[int, bytes] | None = None
@@ -169,8 +170,8 @@ class _Writer:
         self._gap: MessageRecord | None = None
         """Stands for the messages that were not written."""
         self._retry_at = 0.0
-        self._settled_at = -math.inf
-        self._settle_s = _SETTLE_S
+        self._checkpointed_at = -math.inf
+        self._checkpoint_interval_s = _SETTLE_S
 
     def write(
         self, frame: dict[str, Any], events: Sequence[Event], messages: Sequence[MessageRecord] = ()
@@ -198,18 +199,18 @@ class _Writer:
                     "INSERT INTO commands VALUES (?, ?, ?, ?, ?, ?, ?)",
                     [(self._run, key, *command) for command in commands],
                 )
-            self._files = self._files or self._files_now()
+            self._inodes = self._inodes or self._current_inodes()
         except (OSError, CommandError, *READ_ERRORS) as error:
             # SQLite reports "disk I/O error" if the file disappears while it writes.
             is_gone = self._database is not None and self._is_replaced()
             self._fail(self._replaced() if is_gone else error)
             return
-        self._settle(self._database)
+        self._checkpoint(self._database)
         self._events.clear()
         del self.commands[: len(commands)]
         self._gap = None
         if self.stopped:
-            self._tell(f"recording resumed: {self._missing:,} frames are missing")
+            self._report(f"recording resumed: {self._missing:,} frames are missing")
         self.stopped = False
         self._missing = 0
 
@@ -221,17 +222,18 @@ class _Writer:
             with contextlib.suppress(sqlite3.Error):  # a full disk may refuse again
                 database.close()
 
-    def _settle(self, database: sqlite3.Connection) -> None:
+    def _checkpoint(self, database: sqlite3.Connection) -> None:
         """Move the write-ahead log into the file when that is due. It waits for no reader."""
         if self._events:
-            self._settle_s = _SETTLE_EVENTS_S
-        if time.monotonic() - self._settled_at >= self._settle_s:
+            self._checkpoint_interval_s = _SETTLE_EVENTS_S
+        if time.monotonic() - self._checkpointed_at >= self._checkpoint_interval_s:
             with contextlib.suppress(*READ_ERRORS):  # the frames are safe in the log
                 database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-            self._settled_at = time.monotonic()
-            self._settle_s = _SETTLE_S
+            self._checkpointed_at = time.monotonic()
+            self._checkpoint_interval_s = _SETTLE_S
 
     def _open(self) -> sqlite3.Connection:
+        """Open or create the file, limit its write-ahead log, and find the number of this run."""
         self._path.parent.mkdir(mode=0o700, exist_ok=True)
         if not self._path.exists():
             self._path.touch(0o600)
@@ -239,38 +241,47 @@ class _Writer:
         log_bytes = self._bytes_max // _LOG_SHARE
         database.execute(f"PRAGMA wal_autocheckpoint = {max(1, log_bytes // PAGE_BYTES)}")
         database.execute(f"PRAGMA journal_size_limit = {log_bytes}")
-        ours = "SELECT id FROM runs WHERE supervisor_pid = ? AND started_unix_ms = ?"
+        this_run = "SELECT id FROM runs WHERE supervisor_pid = ? AND started_unix_ms = ?"
         origin = (self._header.supervisor_pid, self._header.started_unix_ms)
         next_free = "SELECT ifnull(max(id), 0) + 1 FROM runs"
-        found = database.execute(ours, origin).fetchall() or database.execute(next_free).fetchall()
-        self._run = found[0][0]
-        self._files = ()
+        rows = (
+            database.execute(this_run, origin).fetchall() or database.execute(next_free).fetchall()
+        )
+        self._run = rows[0][0]
+        self._inodes = ()
         return database
 
     def _is_replaced(self) -> bool:
-        """Tell whether other files have the names of the open ones, or none."""
-        now = self._files_now()
-        return now != self._files if self._files else not now[0]
+        """Tell whether somebody has removed or replaced the open files."""
+        inodes = self._current_inodes()
+        if self._inodes:
+            return inodes != self._inodes
+        database_inode, _log_inode = inodes
+        return database_inode == 0
 
-    def _files_now(self) -> tuple[int, ...]:
+    def _current_inodes(self) -> tuple[int, ...]:
         """Return the inodes of the file and of SQLite's write-ahead log; 0 for one that is missing."""
-        found = []
+        inodes = []
         for name in (self._path.name, f"{self._path.name}-wal"):
             try:
-                found.append(self._path.with_name(name).stat().st_ino)
+                inodes.append(self._path.with_name(name).stat().st_ino)
             except OSError:
-                found.append(0)
-        return tuple(found)
+                inodes.append(0)
+        return tuple(inodes)
 
     def _make_room(self, database: sqlite3.Connection) -> None:
-        """Delete the oldest frames, and the events and runs that only they needed."""
+        """Delete the oldest frames until the file is below its limit, with the rows that only they needed.
+
+        Frames that are compressed together go together: a frame without a `base` begins the next
+        chain.
+        """
         room = self._bytes_max - 2 * self._bytes_max // _LOG_SHARE
         while _used_bytes(database) > room:
-            gone = database.execute(
+            deleted = database.execute(
                 "DELETE FROM frames WHERE id <"
                 " (SELECT id FROM frames WHERE base IS NULL ORDER BY id LIMIT 1 OFFSET 1)"
             )
-            if not gone.rowcount:
+            if not deleted.rowcount:
                 return
             database.execute("DELETE FROM messages WHERE frame < (SELECT min(id) FROM frames)")
             database.execute("DELETE FROM commands WHERE frame < (SELECT min(id) FROM frames)")
@@ -312,18 +323,23 @@ class _Writer:
     def _insert_messages(
         self, database: sqlite3.Connection, frame: int, messages: Sequence[MessageRecord]
     ) -> None:
+        """Add message records in compressed rows, which belong to the frame with the id `frame`."""
         for start in range(0, len(messages), _ROW_RECORDS_MAX):
-            some = messages[start : start + _ROW_RECORDS_MAX]
-            times = [record.unix_ms for record in some]
-            data = compress(msgspec.msgpack.encode(some), b"")
+            batch = messages[start : start + _ROW_RECORDS_MAX]
+            times = [record.unix_ms for record in batch]
+            data = compress(msgspec.msgpack.encode(batch), b"")
             row = (self._run, frame, min(times), max(times), data)
             database.execute("INSERT INTO messages VALUES (NULL, ?, ?, ?, ?, ?)", row)
 
     def _replaced(self) -> FileNotFoundError:
+        """Return the error for a file that somebody has removed or replaced."""
         return FileNotFoundError(errno.ENOENT, "the file was removed or replaced", str(self._path))
 
     def _fail(self, error: Exception) -> None:
-        """Count a frame that was not written. Report the reason the first time."""
+        """Count a frame that was not written, and close the file until the next try.
+
+        A damaged file is set aside. Only the first failure in a row is reported.
+        """
         self.failures += 1
         self._missing += 1
         self._retry_at = time.monotonic() + RETRY_S
@@ -334,7 +350,7 @@ class _Writer:
             self._set_aside()
         if not self.stopped:
             why = f"{error.strerror}: {error.filename}" if isinstance(error, OSError) else error
-            self._tell(f"not recorded: {why}; the cluster keeps running")
+            self._report(f"not recorded: {why}; the cluster keeps running")
         self.stopped = True
 
     def _set_aside(self) -> None:
@@ -346,19 +362,17 @@ class _Writer:
                     path.replace(path.with_name(f"unreadable.db{suffix}"))
             self._retry_at = 0.0
 
-    def _tell(self, words: str) -> None:
-        """Store a message for the supervisor.
-
-        A disk that is full again and again is not reported each time.
-        """
+    def _report(self, words: str) -> None:
+        """Store a message for the supervisor. At most `NEWS_MAX` are stored, because a disk may fill up again and again."""
         if self._news_left:
             self._news_left -= 1
             self.news.append(words)
 
 
 def delete_recordings(runs: Sequence[RunSummary]) -> None:
-    """Delete the oldest runs that `list_recordings` gave. `CommandError`: the disk or SQLite refuses."""
-    for path in (path for run in runs if not run.key for path in run.paths):
+    """Delete runs, which must be the oldest ones of `list_recordings`. `CommandError`: the disk or SQLite refuses."""
+    version_1_paths = [path for run in runs if not run.key for path in run.paths]
+    for path in version_1_paths:
         try:
             path.unlink(missing_ok=True)
         except OSError as error:
