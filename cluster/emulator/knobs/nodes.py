@@ -77,7 +77,8 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = O
         values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
     timers = following(timers_of(knobs), values)
     check_timers(timers)
-    return replace(knobs, **values | timers._asdict())
+    values.update(timers._asdict())
+    return replace(knobs, **values)
 
 
 def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:

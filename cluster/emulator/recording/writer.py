@@ -136,7 +136,7 @@ class Recorder:
         written_s = time.monotonic()
         while (item := self._queue.get()) is not None:
             if time.monotonic() - written_s > _IDLE_S:
-                time.sleep(_TURN_S)
+                time.sleep(_TURN_S)  # lets the main thread finish its turn without GIL contention
             self._writer.write(*item)
             written_s = time.monotonic()
         self._writer.close()

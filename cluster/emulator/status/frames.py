@@ -438,6 +438,7 @@ class ClusterFrame:
             return working
         leader_frame = self.node(leader)
         silent = {node for node in working if leader_frame.misses(node)}
+        # A node whose own status follows this leader counts as silent only if it is stuck.
         silent -= {node for node in self.following(group) if not self.node(node).stuck}
         return tuple(node for node in working if node not in silent)
 

@@ -60,7 +60,7 @@ class ExpectedLogs(Expectation):
         """Name the logs of a frame that differ."""
         found = []
         for node, words in self.wanted:
-            log = log_text(frame, node or frame.names.zero)
+            log = log_text(frame, node or frame.names.zero)  # a program's n0 has another number
             compares_commit = "|" in words
             if words != tuple(word for word in log.split() if word != "|" or compares_commit):
                 found.append(

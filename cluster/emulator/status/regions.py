@@ -15,22 +15,24 @@ OUT: Final = "already out:"
 
 
 def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
-    """Say for each region who needs it, as in "the quorum needs"; "" if it may fail. Empty for an unknown system."""
-    if not (has_roles(frame) and is_plain(frame)) or not all(
-        part.needs_majority for part in frame.parts
-    ):
+    """Say for each region what would break without it, as in "the quorum needs".
+
+    The text is "" if the region may fail, and `OUT` if none of its nodes is connected. The result
+    is empty for a system that is not one leader with one majority.
+    """
+    needs_majority = all(part.needs_majority for part in frame.parts)
+    if not (has_roles(frame) and is_plain(frame) and needs_majority):
         return {}
     connected = set(frame.connected(group))
-    needed_by = {}
     healthy = {node for node in connected if frame.obstacle(node, group) is None}
-    for name, nodes in frame.hardware.by_region(
-        node_frame.node for node_frame in frame.nodes
-    ).items():
+    regions = frame.hardware.by_region(node_frame.node for node_frame in frame.nodes)
+    needed_by = {}
+    for name, nodes in regions.items():
         outside = tuple(sorted(connected.difference(nodes)))
-        remaining = frame._connected(group, outside, outside)
+        remaining = frame._connected(group, reachable=outside, fresh=outside)
         if connected.isdisjoint(nodes):
             needed_by[name] = OUT
-        elif set(frame.learners(group)).issuperset(nodes):
+        elif set(frame.learners(group)).issuperset(nodes):  # no quorum needs learners
             needed_by[name] = _danger_to_logs(frame, healthy.difference(nodes))
         elif spare_nodes(frame, group, remaining) < 0:
             needed_by[name] = "the quorum needs"
