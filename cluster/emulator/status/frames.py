@@ -572,16 +572,16 @@ class ClusterFrame:
             and self.node(node).knows("commit")
         )
 
-    def late_ms(self, node_frame: NodeFrame) -> int:
+    def late_ms(self, part: NodeFrame) -> int:
         """Return how much older a node's status is than the newest one in the frame.
 
         0 if they are from the same moment. A node that is busy for a long time has an older status,
         which is not compared with the leader's.
         """
-        if not node_frame.fresh or node_frame.snapshot_age_ms is None:
+        if not part.fresh or part.snapshot_age_ms is None:
             return 0
         ages = (other.snapshot_age_ms or 0 for other in self.nodes if other.fresh)
-        late = node_frame.snapshot_age_ms - min(ages)
+        late = part.snapshot_age_ms - min(ages)
         return late if late > MOMENT_MS else 0
 
     def with_events(self, events: tuple[Event, ...]) -> ClusterFrame:
