@@ -9,8 +9,8 @@ The header's count describes the plain body. Both CRCs of a frame cover the stor
 same on the wire, in every log and in memory.
 
 A body that would not shrink by an eighth is stored uncompressed. For a long body, samples show that at a
-fraction of the cost. The codecs' packages are an optional extra. Without them, a compressed record raises an
-error that names the missing package.
+fraction of the cost. lz4 is an optional extra, and zstd an optional part of Python's standard library. If a
+codec is missing, a compressed record raises an error that says how to get it.
 
 `plain_len` is not trusted. It is checked against the caller's limit before any memory is allocated, and
 against the length of the result afterwards.
@@ -21,7 +21,7 @@ from enum import IntEnum
 from functools import cache
 from importlib import import_module
 from struct import Struct
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from wal.arguments import as_bytes
 from wal.common.extras import install_hint
@@ -60,7 +60,7 @@ CODECS: Final = {codec.name.lower(): codec for codec in Codec}
 
 
 class MissingCodecError(OtherFormatError):
-    """The package that a codec needs is not installed."""
+    """The library that a codec needs is missing: the package lz4, or Python's module for zstd."""
 
 
 class _Functions(NamedTuple):
@@ -115,7 +115,7 @@ def decompress(codec: Codec, body: Buffer, plain_bytes_max: int) -> Buffer:
     """Return the uncompressed form of a stored body.
 
     Raises FrameError if a compressed body is malformed or would exceed `plain_bytes_max` bytes, and
-    MissingCodecError if the codec's package is not installed.
+    MissingCodecError if the codec's library is missing.
     """
     if codec is Codec.NONE:
         return body
@@ -142,25 +142,24 @@ def _sample(body: Buffer) -> bytes:
     return b"".join(view[start : start + SAMPLE_BYTES] for start in starts)
 
 
-# ---- the packages ----------------------------------------------------------------------------
+# ---- the libraries ---------------------------------------------------------------------------
 
 
 @cache
 def _functions(codec: Codec) -> _Functions:
-    """Import a codec's package, once, and return its functions. Raises MissingCodecError."""
-    name, make = _MAKERS[codec]
+    """Import a codec's library, once, and return its functions. Raises MissingCodecError."""
+    return _lz4() if codec is Codec.LZ4 else _zstd()
+
+
+def _lz4() -> _Functions:
+    """Return the functions of lz4. Raises MissingCodecError."""
     try:
-        return make(import_module(name))
+        module = import_module("lz4.block")
     except ImportError:
         raise MissingCodecError(
-            f"compression with {codec.name.lower()} needs the package"
-            f" {name.partition('.')[0]!r}, which is not installed here;"
+            "compression with lz4 needs the package 'lz4', which is not installed here;"
             f" {install_hint('compression')}"
         ) from None
-
-
-def _lz4(module: Any) -> _Functions:
-    """Return the functions of the codec, given the module `lz4.block`."""
     failure = module.LZ4BlockError
 
     def shrink(body: Buffer) -> bytes:
@@ -177,35 +176,40 @@ def _lz4(module: Any) -> _Functions:
     return _Functions(shrink, restore)
 
 
-def _zstd(module: Any) -> _Functions:
-    """Return the functions of the codec, given the module `zstandard`."""
-    compressor = module.ZstdCompressor(level=1, write_content_size=True, write_checksum=False)
-    decompressor = module.ZstdDecompressor()
-    failure = module.ZstdError
+def _zstd() -> _Functions:
+    """Return the functions of zstd. Raises MissingCodecError."""
+    try:
+        from compression.zstd import ZstdCompressor, ZstdDecompressor, ZstdError, get_frame_info
+    except ImportError:
+        raise MissingCodecError(
+            "compression with zstd needs the module 'compression.zstd', but this Python was built"
+            " without it; use a Python that was built with libzstd"
+        ) from None
+    compressor = ZstdCompressor(level=1)
 
     def shrink(body: Buffer) -> bytes:
-        block: bytes = compressor.compress(body)
-        return block
+        # A frame that is written in one call states its content size, which `restore` requires.
+        return compressor.compress(body, ZstdCompressor.FLUSH_FRAME)
 
     def restore(block: Buffer, plain_len: int) -> bytes:
+        decompressor = ZstdDecompressor()  # it can read only one frame
         try:
             # The size in the frame decides how much is allocated, so it must equal the checked one.
-            if module.frame_content_size(bytes(block[:_ZSTD_HEAD_BYTES])) != plain_len:
+            if get_frame_info(block).decompressed_size != plain_len:
                 raise FrameError(
                     "compressed body: the size in the frame differs from the declared size"
                 )
-            plain: bytes = decompressor.decompress(
-                block, max_output_size=plain_len, allow_extra_data=False
-            )
-        except failure as error:
+            # With room for one more byte, the decompressor reads on to the end of a correct frame.
+            plain = decompressor.decompress(block, max_length=plain_len + 1)
+        except ZstdError as error:
             raise FrameError(f"compressed body: {error}") from None
+        if not decompressor.eof:
+            raise FrameError("compressed body: the frame does not end at the declared size")
+        if decompressor.unused_data:
+            raise FrameError("compressed body: more bytes follow the frame")
         return _checked_length(plain, plain_len)
 
     return _Functions(shrink, restore)
-
-
-_ZSTD_HEAD_BYTES: Final = 18
-"""The longest header of a zstd frame (RFC 8878, 3.1.1)."""
 
 
 def _checked_length(plain: bytes, plain_len: int) -> bytes:
@@ -215,9 +219,3 @@ def _checked_length(plain: bytes, plain_len: int) -> bytes:
             f"compressed body: decompressed to {len(plain)} bytes, expected {plain_len}"
         )
     return plain
-
-
-_MAKERS: Final[dict[Codec, tuple[str, Callable[[Any], _Functions]]]] = {
-    Codec.LZ4: ("lz4.block", _lz4),
-    Codec.ZSTD: ("zstandard", _zstd),
-}

@@ -312,6 +312,19 @@ def require_extra(extra: str, module: str | None = None) -> None:
         raise MissingExtraError(str(error)) from None
 
 
+def require_codec(compression: str) -> None:
+    """Raise `MissingExtraError` unless nodes can use this value of the setting `compression`."""
+    if compression == "lz4":
+        require_extra("compression", "lz4")
+    elif compression == "zstd":
+        from wal.compression import Codec, MissingCodecError, require
+
+        try:
+            require(Codec.ZSTD)
+        except MissingCodecError as error:
+            raise MissingExtraError(str(error)) from None
+
+
 def load_spec(data_dir: Path) -> ClusterSpec | None:
     """Read a data directory's `CLUSTER.json`; None if there is none. Errors name the file."""
     path = data_dir / SPEC_FILE

@@ -28,11 +28,11 @@ EXAMPLES = sorted((ROOT / "docs" / "examples" / "python").glob("*.py"))
 VERSIONS = re.findall(r"Python :: (3\.\d+)", " ".join(PROJECT["classifiers"]))
 MODULES = {
     "analytics": "raftdeck.cluster.services.sql.warehouse, datafusion, polars, pyarrow, tantivy",
-    "compression": "lz4.frame, zstandard",
+    "compression": "lz4.frame",
     "engines": "raftdeck.node.engines.btree, raftdeck.node.engines.lsm, raftdeck.node.engines.ledger, nacl.signing",
     "etcd": "raftdeck.cluster.services.etcd.services",
     "flight": "grpc",
-    "kafka": "raftdeck.cluster.services.kafka.gateway, snappy",
+    "kafka": "raftdeck.cluster.services.kafka.gateway, snappy, zstandard",
     "metrics": "prometheus_client",
     "web": "textual_serve.server",
     "ray": "ray.util.client",

@@ -107,6 +107,25 @@ def test_a_zstd_frame_that_states_no_size_or_another_one_is_refused() -> None:
         decompress(Codec.ZSTD, pack("<I", len(TEXT)) + honest + honest, LIMIT)
 
 
+@pytest.mark.parametrize("repeats", [1, 32, 200])
+def test_the_package_zstandard_and_the_log_read_each_others_frames(repeats: int) -> None:
+    """Logs that were written with that package must stay readable."""
+    zstandard = import_module("zstandard")
+    plain = TEXT * repeats
+    theirs = zstandard.ZstdCompressor(level=1).compress(plain)
+    assert decompress(Codec.ZSTD, pack("<I", len(plain)) + theirs, LIMIT) == plain
+    ours = compress(Codec.ZSTD, plain)
+    assert ours is not None
+    assert zstandard.frame_content_size(ours[4:]) == len(plain)
+    assert zstandard.ZstdDecompressor().decompress(ours[4:], allow_extra_data=False) == plain
+
+
+def test_a_zstd_frame_without_its_checksum_is_refused_although_it_has_all_content() -> None:
+    frame = import_module("zstandard").ZstdCompressor(write_checksum=True).compress(TEXT)
+    with pytest.raises(FrameError, match="does not end"):
+        decompress(Codec.ZSTD, pack("<I", len(TEXT)) + frame[:-4], LIMIT)
+
+
 @every_codec
 def test_no_bytes_raise_anything_but_a_frame_error(codec: Codec) -> None:
     rng = random.Random(7)
@@ -142,15 +161,20 @@ def test_a_codec_that_is_not_known_is_another_format() -> None:
             codec_of(flags)
 
 
-@every_codec
-def test_a_missing_package_is_told_with_the_extra_that_brings_it(
-    codec: Codec, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("codec", "package", "advice"),
+    [
+        (Codec.LZ4, "lz4.block", r"extra \[compression\]: .* install .*lz4"),
+        (Codec.ZSTD, "compression.zstd", "use a Python that was built with libzstd"),
+    ],
+)
+def test_a_missing_library_is_told_with_the_way_to_get_it(
+    codec: Codec, package: str, advice: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    package = module._MAKERS[codec][0]
     module._functions.cache_clear()
     monkeypatch.setitem(sys.modules, package, None)
     try:
-        with pytest.raises(MissingCodecError, match=r"extra \[compression\]: .* install .*lz4"):
+        with pytest.raises(MissingCodecError, match=advice):
             module.require(codec)
         with pytest.raises(MissingCodecError):
             decompress(codec, pack("<I", 300) + b"x", LIMIT)

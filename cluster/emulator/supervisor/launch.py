@@ -24,7 +24,7 @@ from cluster.common.files.set_aside import undo_interrupted_recovery
 from cluster.emulator.kind.engines import require_engine
 from cluster.emulator.kind.names import DEFAULT_KIND, load_code
 from cluster.emulator.knobs.hardware import fitted_spec
-from cluster.emulator.spec import ClusterSpec, load_spec, require_extra
+from cluster.emulator.spec import ClusterSpec, load_spec, require_codec, require_extra
 from cluster.emulator.supervisor.children.child import cause_in
 from cluster.emulator.supervisor.children.environment import module_environment
 from node.config import user_ids
@@ -142,8 +142,7 @@ def require_extras(spec: ClusterSpec) -> None:
     if spec.has_archiver or spec.flight:
         require_extra("analytics", "datafusion")
     require_engine(spec.engine)
-    if spec.compression != "none":
-        require_extra("compression", "lz4" if spec.compression == "lz4" else "zstandard")
+    require_codec(spec.compression)
 
 
 def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: int) -> None:

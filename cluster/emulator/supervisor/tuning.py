@@ -53,7 +53,7 @@ from cluster.emulator.knobs.table import (
     with_watching,
 )
 from cluster.emulator.knobs.timers import timers_of, usual_timers
-from cluster.emulator.spec import ClusterSpec, require_extra
+from cluster.emulator.spec import ClusterSpec, require_codec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.knobs import TUNED, Knobs
 from cluster.emulator.status.selectors import select
@@ -388,8 +388,7 @@ class Tuning:
             raise UsageError("slow motion: Kafka's requests would time out; use: up --no-kafka")
         if knobs.engine != self._knobs.engine:
             self._engines.check(knobs.engine)
-        if knobs.compression != "none":
-            require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
+        require_codec(knobs.compression)
         return replace(
             first,
             wal=policy_of(knobs, first.wal),

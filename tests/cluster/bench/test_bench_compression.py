@@ -53,12 +53,12 @@ def test_without_a_package_its_rows_are_missing_and_the_goals_cannot_be_judged(
     from wal import compression as codecs
 
     codecs._functions.cache_clear()
-    monkeypatch.setitem(sys.modules, "zstandard", None)
+    monkeypatch.setitem(sys.modules, "compression.zstd", None)
     report, said, _ = run(tmp_path)
     monkeypatch.undo()
     codecs._functions.cache_clear()
     assert {row["codec"] for row in report.rows} == {"none", "lz4"}
-    assert any("install raftdeck's extra [compression]: " in line for line in said)
+    assert any("this Python was built without it" in line for line in said)
     assert {ratio.name: ratio.holds for ratio in report.ratios}["zstd_is_installed"] is None
     assert report.exit_code is not Exit.HELD
 
