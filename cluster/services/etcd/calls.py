@@ -67,6 +67,8 @@ class Call:
 
 
 Answer = Callable[[Call], Awaitable[Any]]
+Around = Callable[[Call, Answer], Awaitable[Any]]
+"""Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
 
 
 class Guard(Protocol):
@@ -85,16 +87,25 @@ class Calls:
     A learner serves only what etcd's learner serves, unless the gateway is its own client (`is_loopback`).
     """
 
-    def __init__(self, member: Member, *, strict: bool, is_loopback: bool = False) -> None:
+    def __init__(
+        self,
+        member: Member,
+        *,
+        strict: bool,
+        is_loopback: bool = False,
+        guard: Guard | None = None,
+        around: Around = lambda call, answer: answer(call),
+        count: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+    ) -> None:
+        """`count` is entered while a call is open, except for gRPC's own health check."""
         self.methods: dict[str, Method] = {}
         """By gRPC's path, such as "/etcdserverpb.KV/Put"."""
-        self.around: Callable[[Call, Answer], Awaitable[Any]] = lambda call, answer: answer(call)
-        """Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
-        self.count: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
-        """Entered while a call is open. gRPC's own check of health is no work of the client's program."""
-        self.guard: Guard | None = None
         self._member = member
-        self._strict, self._is_loopback = strict, is_loopback
+        self._strict = strict
+        self._is_loopback = is_loopback
+        self._guard = guard
+        self._around = around
+        self._count = count
 
     def add(self, service: Any, handlers: object) -> None:
         """Serve a protobuf `ServiceDescriptor` with the methods of `handlers` that have its names."""
@@ -120,8 +131,8 @@ class Calls:
 
     async def run(self, call: Call) -> Any:
         """Return the response, or None at the end of a stream. Raises only `CallError`."""
-        with contextlib.nullcontext() if call.method.service == HEALTH.full_name else self.count():
-            return await self.around(call, self._answer)
+        with contextlib.nullcontext() if call.method.service == HEALTH.full_name else self._count():
+            return await self._around(call, self._answer)
 
     def _grpc_handler(self, method: Method) -> Any:
         async def serve(request: Any, context: Any) -> Any:
@@ -159,7 +170,7 @@ class Calls:
         raise CallError(code, text)
 
     async def _handle(self, call: Call) -> Any:
-        method, request, guard = call.method, call.request, self.guard
+        method, request, guard = call.method, call.request, self._guard
         if self._strict and method.takes_stream:
             call = replace(call, request=_checked(request))
         elif self._strict:

@@ -37,7 +37,7 @@ from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.listener import Listener
 from cluster.services.common.late_writes import LateWrites
-from cluster.services.etcd.calls import Answer, Call, Calls
+from cluster.services.etcd.calls import Answer, Around, Call
 from cluster.services.etcd.loopback import OWN_WATCH_ID
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
@@ -65,10 +65,10 @@ _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 
 
 def apply_faults(
-    listener: Listener, record: RequestWriter, calls: Calls, watches: Watches, member: Member
-) -> LateWrites:
-    """Let the faults of a gateway hit its calls and its watches, and record the calls."""
-    faults, late = listener.faults, LateWrites(listener.faults)
+    listener: Listener, record: RequestWriter, late: LateWrites, watches: Watches, member: Member
+) -> Around:
+    """Let the faults of a gateway hit its watches. Return the wrapper that injects faults into calls, and records them."""
+    faults = listener.faults
     gateway = _Gateway(listener, record, watches, member, late)
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
@@ -77,11 +77,10 @@ def apply_faults(
             return answer(call)
         return _FaultyCall(gateway, call).run(answer)
 
-    calls.around = around
     of_watches = _WatchFaults(faults, watches, member)
     faults.verbs |= {"end-watch": of_watches.end, "compact": of_watches.compact}
     faults.listeners.append(of_watches.release)
-    return late
+    return around
 
 
 @dataclass(slots=True)

@@ -21,10 +21,8 @@ class Loopback:
 
     def __init__(self, services: Services, member: Member, guard: Guard | None = None) -> None:
         self.member = member
-        self._calls = Calls(member, strict=False, is_loopback=True)
-        self._calls.guard = guard
-        for service in rpc_pb2.DESCRIPTOR.services_by_name.values():
-            self._calls.add(service, services)
+        self._calls = Calls(member, strict=False, is_loopback=True, guard=guard)
+        services.add_to(self._calls)
         self._methods = {method.name: method for method in self._calls.methods.values()}
 
     async def call(self, method: str, /, **fields: object) -> Any:

@@ -7,6 +7,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import grpc
+from aetcd.rpc import rpc_pb2
 
 from cluster.common.files.requests import RequestWriter
 from cluster.emulator.spec import ClusterSpec
@@ -15,7 +16,9 @@ from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.guard import Guard
 from cluster.external.proxy.listener import Listener
 from cluster.services.common.activity import Activity
-from cluster.services.etcd.auth.guard import add_auth
+from cluster.services.common.late_writes import LateWrites
+from cluster.services.etcd.auth.guard import create_auth
+from cluster.services.etcd.calls import Calls
 from cluster.services.etcd.concurrency import Contests
 from cluster.services.etcd.faults import apply_faults
 from cluster.services.etcd.health import GrpcHealth
@@ -52,15 +55,8 @@ class EtcdServer:
     ) -> None:
         self._member = member
         self._services = Services(member, run_dir, strict=spec.strict)
-        calls, own = self._services.calls, Loopback(self._services, member)
         activity = Activity(run_dir, member.node)
-        calls.count = activity.request
-        calls.add(HEALTH, GrpcHealth())
-        add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
-        contests = Contests(Loopback(self._services, member, calls.guard))
-        calls.add(LOCK, contests)
-        calls.add(ELECTION, contests)
-        site = Site(calls, own, member.node, run_dir)
+        auth_service, guard = create_auth(member, run_dir, faults, down_since_ns=down_since_ns)
         self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
         self._grpc: Any = None
         # A node starts with an old or empty state. Like etcd, its gateway is silent until it has caught up.
@@ -68,10 +64,26 @@ class EtcdServer:
         self._listener = Listener(
             faults,
             Guard(run_dir, spec.open_to),
-            lambda: Switch(self._grpc_path, site.protocol, self._ready, activity.note_small_talk),
+            lambda: Switch(
+                self._grpc_path, self._site.protocol, self._ready, activity.note_small_talk
+            ),
         )
         record = RequestWriter(run_dir, member.node)
-        self._late = apply_faults(self._listener, record, calls, self._services.watches, member)
+        self._late = LateWrites(faults)
+        self._calls = Calls(
+            member,
+            strict=spec.strict,
+            guard=guard,
+            around=apply_faults(self._listener, record, self._late, self._services.watches, member),
+            count=activity.request,
+        )
+        self._services.add_to(self._calls)
+        self._calls.add(HEALTH, GrpcHealth())
+        self._calls.add(rpc_pb2.DESCRIPTOR.services_by_name["Auth"], auth_service)
+        contests = Contests(Loopback(self._services, member, guard))
+        self._calls.add(LOCK, contests)
+        self._calls.add(ELECTION, contests)
+        self._site: Site = Site(self._calls, Loopback(self._services, member), member.node, run_dir)
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:
@@ -84,7 +96,7 @@ class EtcdServer:
     async def start(self, port: int) -> None:
         """Listen. Raises OSError."""
         self._grpc = grpc.aio.server(options=SERVER_OPTIONS)
-        self._services.calls.add_to(self._grpc)
+        self._calls.add_to(self._grpc)
         self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()
         await self._listener.open(port)

@@ -56,11 +56,13 @@ class Services:
     def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
         self._strict, self._alarm_gate = strict, Alarms(member, strict=strict)
         self.watches = Watches(member)
-        self.calls = Calls(member, strict=strict)
         self._member = member
         self._run_dir = run_dir
+
+    def add_to(self, calls: Calls) -> None:
+        """Register the services of rpc.proto. A method without a handler answers UNIMPLEMENTED."""
         for service in pb.DESCRIPTOR.services_by_name.values():
-            self.calls.add(service, self)
+            calls.add(service, self)
 
     # --- KV and Watch ---------------------------------------------------------------------
 

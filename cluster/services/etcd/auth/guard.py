@@ -14,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
 from cluster.client.types import FOLLOWER
@@ -26,7 +25,7 @@ from cluster.services.etcd.auth.errors import AuthError, Reason
 from cluster.services.etcd.auth.rules import Rules
 from cluster.services.etcd.auth.service import AuthService
 from cluster.services.etcd.auth.tokens import Tokens, index_of
-from cluster.services.etcd.calls import Answer, Call, Calls
+from cluster.services.etcd.calls import Answer, Call, Guard
 from cluster.services.etcd.limits import check_peer_urls
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable, step_of
@@ -43,19 +42,19 @@ _CONTENDER: Final[ContextVar[str | None]] = ContextVar("contender", default=None
 """The token of the lock or election that this task serves, for its calls through `Loopback`."""
 
 
-def add_auth(
-    calls: Calls, member: Member, run_dir: Path, faults: PortFaults, *, down_since_ns: int = 0
-) -> None:
-    """Serve the Auth service, guard all calls, and let `client expire-token` reach the tokens."""
-    cache, tokens = AccountCache(member, run_dir), Tokens(down_since_ns=down_since_ns)
+def create_auth(
+    member: Member, run_dir: Path, faults: PortFaults, *, down_since_ns: int = 0
+) -> tuple[AuthService, Guard]:
+    """Return the Auth service and the guard of all calls. Let `client expire-token` reach their tokens."""
+    cache = AccountCache(member, run_dir)
+    tokens = Tokens(down_since_ns=down_since_ns)
 
     def expire(rule: ClientRule) -> None:
         for _ in range(tokens.expire()):
             faults.strike(rule)
 
-    calls.add(pb.DESCRIPTOR.services_by_name["Auth"], AuthService(member, cache, tokens))
-    calls.guard = _Guard(member, cache, tokens)
     faults.verbs["expire-token"] = expire
+    return AuthService(member, cache, tokens), _Guard(member, cache, tokens)
 
 
 class _Guard:

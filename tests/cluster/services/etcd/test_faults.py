@@ -8,6 +8,7 @@ import pytest
 from cluster.common.files.requests import RequestWriter
 from cluster.external.proxy.client_rules import ClientRule, Tally
 from cluster.external.proxy.faults import PortFaults
+from cluster.services.common.late_writes import LateWrites
 from cluster.services.etcd.calls import Call, Calls
 from cluster.services.etcd.faults import apply_faults
 from cluster.services.etcd.messages import CallError
@@ -18,11 +19,12 @@ def test_a_fault_of_etcds_watch_spares_the_watch_of_the_health_service(tmp_path)
     async def answer(*_):
         return "answered"
 
-    faults, calls = PortFaults(tmp_path, 1), Calls(SimpleNamespace(is_learner=False), strict=False)
+    faults, record = PortFaults(tmp_path, 1), RequestWriter(tmp_path, 1)
+    listener, watches = SimpleNamespace(faults=faults), SimpleNamespace(open=list)
+    around = apply_faults(listener, record, LateWrites(faults), watches, None)
+    calls = Calls(SimpleNamespace(is_learner=False), strict=False, around=around)
     for service in (HEALTH, ELECTION):
         calls.add(service, SimpleNamespace(Watch=answer, Observe=answer))
-    record = RequestWriter(tmp_path, 1)
-    apply_faults(SimpleNamespace(faults=faults), record, calls, SimpleNamespace(open=list), None)
     Tally(tmp_path, 1).create()
     fields = {"requests": ("Watch", "Observe"), "error": "ErrNoLeader", "times": 1}
     faults.replace([ClientRule(fault=1, effect="fail", nodes=(1,), **fields)])

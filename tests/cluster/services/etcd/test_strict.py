@@ -7,7 +7,7 @@ from aetcd.rpc import rpc_pb2 as pb
 
 from cluster.client.types import FOLLOWER
 from cluster.services.etcd import alarms
-from cluster.services.etcd.calls import Call
+from cluster.services.etcd.calls import Call, Calls
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError
 from cluster.services.etcd.services import Services
@@ -58,7 +58,8 @@ def member():
 @pytest.fixture
 def ask(member, tmp_path):
     def run(path, request, *, strict=True, **more):
-        calls = Services(member, tmp_path, strict=strict).calls
+        calls = Calls(member, strict=strict)
+        Services(member, tmp_path, strict=strict).add_to(calls)
         method = calls.methods[f"/etcdserverpb.{path}"]
         sent = request if method.takes_stream else method.request_type(**request)
         return asyncio.run(asyncio.wait_for(calls.run(Call(method, sent, **more)), 30))
