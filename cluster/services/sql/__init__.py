@@ -2,4 +2,5 @@
 
 catalog → rows → segments → source → warehouse        what is stored, and how a query reads it
 archiver, views with windows, telemetry               the work of the process `main`
+engine                                                the repairs of DataFusion, for queries and views
 """

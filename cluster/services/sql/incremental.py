@@ -23,10 +23,9 @@ from cluster.services.sql import overflow
 from cluster.services.sql.catalog import FIXED, Columns
 from cluster.services.sql.clauses import Word, uses_in, words_in
 from cluster.services.sql.depth import check_depth
+from cluster.services.sql.engine import Engine, coerced_schema, session_config
 from cluster.services.sql.lineage import Usage, usages_in
 from cluster.services.sql.misfits import guarded, refusal_in
-from cluster.services.sql.results import coerced_schema
-from cluster.services.sql.rewrites import rewritten
 from cluster.services.sql.rows import schema_of
 from cluster.services.sql.stack import with_stack_for
 from cluster.services.sql.syntax import quoted
@@ -123,13 +122,15 @@ class Incremental:
         with _engine_errors():
             context, frame = self._planned(self.no_rows)
             _steps_of(frame.logical_plan())
-            self._prepare(overflow.checked(rewritten(query, context), context), frame.schema())
+            prepared = Engine(context).prepare(query, frame.schema())
+            self._split_query(prepared.text, frame.schema())
             for field in self.schema:
                 _check_type(f"the column {field.name}", field.type)
             if len(set(self.schema.names)) < len(self.schema):
                 raise QueryError("two columns of the view have the same name; rename one with AS")
 
-    def _prepare(self, query: str, declared: pa.Schema) -> None:
+    def _split_query(self, query: str, declared: pa.Schema) -> None:
+        """Plan the repaired query, and find the view's columns and the parts of its aggregation."""
         self._query = query
         context, frame = self._planned(self.no_rows)
         steps = _steps_of(frame.logical_plan())
@@ -310,9 +311,7 @@ def _check_type(what: str, kind: pa.DataType) -> None:
 
 def _context(tables: dict[str, pa.Table]) -> datafusion.SessionContext:
     """Return an engine with one thread, which has only these tables and opens no files."""
-    config = datafusion.SessionConfig().with_target_partitions(1).set(*overflow.NESTING)
-    config = config.set("datafusion.execution.skip_physical_aggregate_schema_check", "true")
-    context = datafusion.SessionContext(config)
+    context = datafusion.SessionContext(session_config(threads=1).set(*overflow.NESTING))
     for name, table in tables.items():
         batches = table.to_batches() or [pa.RecordBatch.from_pylist([], table.schema)]
         context.register_record_batches(quoted(name), [batches])

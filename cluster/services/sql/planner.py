@@ -18,6 +18,7 @@ from sqlglot import exp
 from cluster.client.dlog.errors import QueryError
 from cluster.services.sql import overflow
 from cluster.services.sql.doubts import Doubts
+from cluster.services.sql.engine import session_config
 from cluster.services.sql.files import Files
 from cluster.services.sql.floats import with_plain_floats
 from cluster.services.sql.lineage import Usages, usages_in
@@ -55,10 +56,8 @@ _COUNTS_DAYS: Final = (
 
 def plain_engine(threads: int | None, *, spills: bool = True) -> datafusion.SessionContext:
     """Return an engine that opens no files by itself, except those to which it `spills`."""
-    config = datafusion.SessionConfig().with_target_partitions(threads or usable_cpus())
+    config = session_config(threads or usable_cpus())
     config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
-    # That check refuses right queries if the optimizer has learnt that a CASE is never NULL.
-    config = config.set("datafusion.execution.skip_physical_aggregate_schema_check", "true")
     runtime = datafusion.RuntimeEnvBuilder()
     runtime = runtime.with_disk_manager_os() if spills else runtime.with_disk_manager_disabled()
     runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)

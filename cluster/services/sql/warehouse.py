@@ -40,6 +40,7 @@ from cluster.services.sql.catalog import (
 )
 from cluster.services.sql.clauses import Use, strings_in, uses_in
 from cluster.services.sql.depth import check_depth
+from cluster.services.sql.engine import Engine
 from cluster.services.sql.files import Files, remove_stale
 from cluster.services.sql.floats import with_plain_floats
 from cluster.services.sql.freshness import read_view
@@ -246,7 +247,7 @@ class Warehouse(Closing):
                 _register(tables, query, context)
                 only = () if self._only_logs else None
                 plans = Planner(context, self._files, self.warnings, only).plans(query)
-                parts = Result(ways_to_run(plans, context, self.warnings))
+                parts = Result(ways_to_run(plans, Engine(context), self.warnings))
             if not parts.schema.names:
                 raise QueryError("the query has no columns; begin it with SELECT")
             yield parts.schema, parts
