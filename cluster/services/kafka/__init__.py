@@ -2,8 +2,8 @@
 
 `server` has the sockets, `wire` the bytes, and `requests` the table that says which module answers each request.
 
-    cluster         metadata, brokers, leaders
-    topics          topics, config_requests, configs
+    cluster         metadata, brokers, placement, leaders
+    topics          topics, topic_requests, config_requests, configs
     Produce         records, batches
     Fetch           fetch, cursor, encoding, offsets
     groups          groups, commits, coordinator, membership

@@ -30,6 +30,7 @@ _CODEC_AT: Final = Format.ATTRIBUTES_OFFSET + 1
 _OPENERS: Final[dict[int, Callable[[io.BytesIO], Any]]] = {
     Format.CODEC_GZIP: gzip.open,
     Format.CODEC_LZ4: lz4.frame.open,
+    # Unlike the standard library, this accepts a frame that has all its records but lacks its end.
     Format.CODEC_ZSTD: zstandard.open,
 }
 _ONE_BYTE: Final = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))

@@ -40,7 +40,11 @@ class Brokers:
         """Whether this broker is cut off and fenced. It acts in its old roles, but no other broker would follow it."""
         self.watermarks: dict[int, int] = {}
         """By partition: the high watermark at which a silent replica has stopped it."""
-        self.on_change: Callable[[BrokerSessions, BrokerSessions], object] = lambda _old, _new: None
+        self._subscribers: list[Callable[[BrokerSessions, BrokerSessions], None]] = []
+
+    def subscribe(self, on_change: Callable[[BrokerSessions, BrokerSessions], None]) -> None:
+        """Let `see` call `on_change` with the old and the new sessions, whenever they differ."""
+        self._subscribers.append(on_change)
 
     def see(self, frame: ClusterFrame, numbers: Mapping[int, int]) -> None:
         """Take the state of the cluster. As in Kafka, a broker that is cut off does not learn that it is fenced."""
@@ -61,7 +65,8 @@ class Brokers:
         self.sessions = frame.brokers
         self.ports = {node: port for node, port in self.members.items() if node in self.able}
         if before != self.sessions:
-            self.on_change(before, self.sessions)
+            for on_change in self._subscribers:
+                on_change(before, self.sessions)
 
     def reaches(self, node: int) -> bool:
         """Tell whether neither this broker nor another one is known to be dead, frozen or cut off."""

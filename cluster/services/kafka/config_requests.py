@@ -11,12 +11,13 @@ from cluster.common.files.endpoints import HOST
 from cluster.services.kafka import configs
 from cluster.services.kafka.configs import CONFIGS, Kind
 from cluster.services.kafka.groups import SESSION_MS_MAX, SESSION_MS_MIN, session_ms_min
-from cluster.services.kafka.topics import Topics, described, entry, outcome
-from cluster.services.kafka.wire import CodeError, Fields
+from cluster.services.kafka.topics import Topics, check_name
+from cluster.services.kafka.wire import CodeError, Fields, outcome
 from node.dlog.catalog import LogSpec
 
 _TOPIC, _BROKER = 2, 4
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
+_OF_TOPIC: Final = 1
 _STATIC: Final = 4
 _DEFAULT: Final = 5
 _FIXED: Final[dict[str, tuple[Kind, str | None]]] = {
@@ -61,10 +62,10 @@ class ConfigRequests:
 
         def describe(resource: Any) -> Fields:
             if resource.resource_type == _TOPIC:
-                self._topics.check_name(resource.resource_name)
+                check_name(resource.resource_name)
             if resource.resource_type != _TOPIC:
                 found = self._of_broker(resource)
-            elif failure is not None and resource.resource_name not in self._topics.by_name:
+            elif failure is not None and resource.resource_name not in self._topics.catalog.by_name:
                 raise CodeError(errors.UnknownTopicOrPartitionError, str(failure))
             else:
                 found = described(self._topics.log(resource.resource_name))
@@ -143,8 +144,8 @@ class ConfigRequests:
             raise CodeError(errors.InvalidRequestError, "the request names no topic")
         if edit is not _edited and any(x.value is None for x in resource.configs):
             raise CodeError(errors.InvalidRequestError, "a config has no value")
-        topics.check_name(name)
-        if name not in topics.by_name:
+        check_name(name)
+        if name not in topics.catalog.by_name:
             configs.configured(LogSpec(name), edit({}, resource.configs))
 
 
@@ -172,3 +173,30 @@ def _edited(found: dict[str, str], edits: Sequence[Any]) -> dict[str, str]:
             new = old + given if operation == _APPEND else [x for x in old if x not in given]
             found[name] = ",".join(dict.fromkeys(new))
     return found
+
+
+def described(log: LogSpec) -> list[Fields]:
+    """Return all configs of a topic, as DescribeConfigs lists them."""
+    own, defaults, found = configs.own(log), configs.defaults(log), []
+    for name in sorted(CONFIGS.keys() | own.keys()):
+        config = CONFIGS.get(name)
+        values = [(name, own[name], _OF_TOPIC)] if name in own else []
+        values += [(config.of_broker or name, defaults[name], _DEFAULT)] if config else []
+        found.append(entry(config.kind if config else Kind.STRING, *values) | {"name": name})
+    return found
+
+
+def entry(kind: Kind, *values: tuple[str, str | None, int]) -> Fields:
+    """Describe a config. Each value comes with its name and its source; the first one is in force."""
+    name, value, source = values[0]
+    return {
+        "name": name,
+        "value": value,
+        "read_only": False,
+        "is_default": source == _DEFAULT,
+        "config_source": source,
+        "is_sensitive": False,
+        "synonyms": [{"name": x[0], "value": x[1], "source": x[2]} for x in values],
+        "config_type": int(kind),
+        "documentation": None,
+    }

@@ -9,7 +9,8 @@ from cluster.common.files.requests import Trait
 from cluster.emulator.faults.apis import BY_PARTITION
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.services.kafka.config_requests import named
-from cluster.services.kafka.topics import Topics, doomed
+from cluster.services.kafka.topic_requests import doomed
+from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.wire import Fields, by_partition
 
 _NO_OFFSETS: Final = {"high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1}

@@ -152,7 +152,10 @@ class Fetcher:
             self._names = {topic_id(x): x.name for x in topics.logs}
         name = self._names.get(topic.topic_id, "")
         # A later topic may have the same name.
-        if name in topics.by_name and topic_id(log := topics.log(name, number)) == topic.topic_id:
+        if (
+            name in topics.catalog.by_name
+            and topic_id(log := topics.log(name, number)) == topic.topic_id
+        ):
             return log
         raise CodeError(errors.UnknownTopicIdError)
 

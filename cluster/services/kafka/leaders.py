@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cluster.client.dlog.session import Session
 from cluster.emulator.status.brokers import NO_LEADER, Roles
 from cluster.services.kafka import configs
-from cluster.services.kafka.topics import Topics
+from cluster.services.kafka.placement import Placement
 from cluster.services.kafka.wire import CodeError
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Future as LoopFuture
@@ -44,8 +44,10 @@ _MOVED: Final = Failed(Problem.NOT_READY, "the sequencer has moved")
 class Leaders:
     """Any thread may use it. Partitions are given by their ids."""
 
-    def __init__(self, session: Session, topics: Topics) -> None:
-        self._session, self._topics, self._node = session, topics, topics.brokers.node
+    def __init__(self, session: Session, placement: Placement) -> None:
+        self._session = session
+        self._placement = placement
+        self._node = placement.brokers.node
         self._elsewhere: dict[int, int] = {}
         """By partition: where its sequencer was last found."""
 
@@ -62,7 +64,7 @@ class Leaders:
         """Return a future that is done when the ends or the leader change, or after some seconds."""
 
         async def change() -> object:
-            if partition in self._topics.brokers.watermarks and self._lacks_replica(partition):
+            if partition in self._placement.brokers.watermarks and self._lacks_replica(partition):
                 return await self._await_replicas(partition, WAIT_MS_MAX * MS)
             return await self._ask([Follow(partition, seen.version, WAIT_MS_MAX)])
 
@@ -83,15 +85,15 @@ class Leaders:
         }
 
     def _lacks_replica(self, partition: int) -> bool:
-        roles, silent = self._topics.roles(partition), self._topics.brokers.sessions.silent
+        roles, silent = self._placement.roles(partition), self._placement.brokers.sessions.silent
         return roles is not None and not set(silent).isdisjoint(roles.in_sync)
 
     async def _await_replicas(self, partition: int, timeout: int) -> bool:
-        loop, changed = self._session.router.loop, self._topics.roles_changed
+        loop, changed = self._session.router.loop, self._placement.roles_changed
         return await loop.until(lambda: not self._lacks_replica(partition), changed, timeout)
 
     def _held_back(self, partition: int, reply: Reply) -> Reply:
-        watermarks = self._topics.brokers.watermarks
+        watermarks = self._placement.brokers.watermarks
         if not self._lacks_replica(partition):
             watermarks.pop(partition, None)
         elif isinstance(reply, Ends):
@@ -105,7 +107,7 @@ class Leaders:
     def ask(self, request: Request, timeout: int) -> LoopFuture[Reply]:
         """Ask the sequencer once. NOT_SEQUENCER means that this broker does not lead the partition."""
         loop, partition = self._session.router.loop, request.partition
-        roles, sessions = self._topics.roles(partition), self._topics.brokers.sessions
+        roles, sessions = self._placement.roles(partition), self._placement.brokers.sessions
         if roles is None:  # the node knows better whether it was removed
             return loop.ask(self._node, request, timeout)
         result, node = LoopFuture[Reply](), self._elsewhere.get(partition, self._node)
@@ -129,19 +131,19 @@ class Leaders:
 
     async def current(self, partition: int) -> tuple[int, int] | None:
         """Return the leader and its epoch; None if there is none, or if nobody tells at once."""
-        if not self._topics.brokers.reaches(self._node):
+        if not self._placement.brokers.reaches(self._node):
             return None
         router = self._session.router
         router.sequencers.pop(partition, None)
         reply = await router.ask(Inspect(partition), router.loop.now, _HINT_NS)
-        roles = self._topics.roles(partition)
+        roles = self._placement.roles(partition)
         if isinstance(reply, PartitionReport) and roles and roles.leader != NO_LEADER:
             return roles.leader, reply.now.term
         return None
 
     async def hold_watermark(self, partition: int) -> None:
         """Before any batch: keep it from consumers while a follower is silent."""
-        brokers, router = self._topics.brokers, self._session.router
+        brokers, router = self._placement.brokers, self._session.router
         if not self._lacks_replica(partition):
             brokers.watermarks.pop(partition, None)
         elif partition not in brokers.watermarks and self._node not in brokers.sessions.silent:
@@ -150,7 +152,7 @@ class Leaders:
 
     def require_in_sync(self, log: LogSpec, partition: int) -> None:
         """Before a batch with acks=all: raise `CodeError` if `min.insync.replicas` forbids it."""
-        roles = self._topics.roles(partition)
+        roles = self._placement.roles(partition)
         if roles and roles.leader == self._node and not _has_enough(log, roles):
             text = f"only {len(roles.in_sync)} of the replicas are in sync; see min.insync.replicas"
             raise CodeError(errors.NotEnoughReplicasError, text)
@@ -160,15 +162,15 @@ class Leaders:
 
         It waits only briefly, because the other requests of the connection wait behind the batch.
         """
-        topics = self._topics
+        placement = self._placement
 
         def can_write() -> bool:
-            return self._node not in topics.brokers.sessions.stalled
+            return self._node not in placement.brokers.sessions.stalled
 
-        if can_write() or ((roles := topics.roles(partition)) and roles.leader != self._node):
+        if can_write() or ((roles := placement.roles(partition)) and roles.leader != self._node):
             return
         self.ask(Follow(partition, confirm=True), SECOND)  # a write for the fault to strike
-        if not await self._session.router.loop.until(can_write, topics.roles_changed, SECOND):
+        if not await self._session.router.loop.until(can_write, placement.roles_changed, SECOND):
             raise CodeError(errors.RequestTimedOutError, "the leader's disk does not accept writes")
 
     async def replicated(self, log: LogSpec, partition: int, timeout: int) -> None:
@@ -176,10 +178,10 @@ class Leaders:
 
         As in Kafka, a leader that is replaced meanwhile refuses the batch, although the log has it.
         """
-        topics = self._topics
+        placement = self._placement
 
         def is_complete() -> bool:
-            roles = topics.roles(partition)
+            roles = placement.roles(partition)
             return roles is None or (_has_enough(log, roles) and not self._lacks_replica(partition))
 
         def is_decided() -> bool:
@@ -187,14 +189,14 @@ class Leaders:
 
         if is_complete():
             return
-        if not await self._session.router.loop.until(is_decided, topics.roles_changed, timeout):
+        if not await self._session.router.loop.until(is_decided, placement.roles_changed, timeout):
             raise CodeError(errors.RequestTimedOutError, "a replica has not confirmed the batch")
         if self.is_replaced(partition):
             raise CodeError(errors.NotLeaderForPartitionError, "the leader has changed")
 
     def is_replaced(self, partition: int) -> bool:
         """Tell whether this broker knows that it does not lead a partition."""
-        roles = self._topics.roles(partition)
+        roles = self._placement.roles(partition)
         return roles is not None and roles.leader != self._node
 
 

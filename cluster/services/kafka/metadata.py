@@ -4,7 +4,7 @@ Leaders and replicas follow from the brokers' sessions. The leader epoch of a pa
 so a broker asks one sequencer for each group. It asks the last one first, and keeps the last term if nobody answers.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
 from kafka import errors
@@ -13,7 +13,8 @@ from cluster.client.dlog.admin import Admin
 from cluster.client.types import ClientError
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.status.brokers import NO_LEADER
-from cluster.services.kafka.topics import Topics, topic_id
+from cluster.services.kafka.placement import Placement
+from cluster.services.kafka.topics import Topics, check_name, topic_id
 from cluster.services.kafka.wire import CodeError, Fields, code_of
 from node.dlog.catalog import LogSpec
 from node.dlog.messages import Failed, Inspect, PartitionReport, Reply
@@ -35,7 +36,16 @@ _ON_CLUSTER: Final = frozenset({5, 7, 8, 9, 10, 11, 12})
 class Metadata:
     """Any thread may use it."""
 
-    def __init__(self, admin: Admin, topics: Topics) -> None:
+    def __init__(
+        self,
+        admin: Admin,
+        topics: Topics,
+        placement: Placement,
+        create_missing: Callable[[str], None],
+    ) -> None:
+        """`create_missing` creates a topic that a client asks for."""
+        self._placement = placement
+        self._create_missing = create_missing
         self._admin, self._topics, self._brokers = admin, topics, topics.brokers
         self._router = admin.session.router
         self._terms: dict[int, int] = {}
@@ -84,9 +94,9 @@ class Metadata:
         """Read the catalog, and tell whether that has worked in time."""
         topics = self._topics
         try:
-            topics.refresh(_CATALOG_WAIT_S if topics.by_name else None)
+            topics.refresh(_CATALOG_WAIT_S if topics.catalog.by_name else None)
         except ClientError:
-            if not topics.by_name:
+            if not topics.catalog.by_name:
                 raise  # the connection closes; an empty list of topics would be a lie
             return False
         return True
@@ -118,17 +128,17 @@ class Metadata:
     def _log(self, name: str | None, its_id: Any, *, is_fresh: bool, may_create: bool) -> LogSpec:
         topics = self._topics
         name = topics.name_of(its_id) if its_id and not name else name or ""
-        if log := topics.by_name.get(name):
+        if log := topics.catalog.by_name.get(name):
             return log
         if not is_fresh:
             raise CodeError(_NO_LEADER)
-        topics.check_name(name)
+        check_name(name)
         if may_create:  # Kafka answers before it has created the topic
-            topics.create_missing(name)
+            self._create_missing(name)
         raise CodeError(errors.UnknownTopicOrPartitionError)
 
     def _partition(self, log: LogSpec, number: int, version: int) -> Fields:
-        partition, replicas = log.partitions[number].id, self._topics.replicas(log, number)
+        partition, replicas = log.partitions[number].id, self._placement.replicas(log, number)
         leader, nodes, in_sync = self._brokers.sessions.roles(partition, replicas)
         if leader == NO_LEADER:  # Kafka keeps the last replica outside the ISR (KIP-966)
             in_sync = ()

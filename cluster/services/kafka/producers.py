@@ -13,7 +13,8 @@ from cluster.client.dlog.groups import checked
 from cluster.client.dlog.transactions import Holder, State, producer_of
 from cluster.client.types import ClientError
 from cluster.services.kafka.fencing import LOADING
-from cluster.services.kafka.topics import Topics
+from cluster.services.kafka.placement import Placement
+from cluster.services.kafka.topics import Topics, check_name
 from cluster.services.kafka.wire import CodeError, Fields, code_of, fields_of
 from node.dlog.messages import Failed, ListProducers, ProducerList
 from node.dlog.records import SEQUENCES
@@ -39,7 +40,8 @@ def _status(work: Callable[[], Fields], later: Any = LOADING) -> Fields:
 class Producers:
     """Any thread may use it."""
 
-    def __init__(self, admin: Admin, topics: Topics) -> None:
+    def __init__(self, admin: Admin, topics: Topics, placement: Placement) -> None:
+        self._placement = placement
         self._admin, self._run, self._topics = admin, admin.session.run, topics
 
     def list_transactions(self, request: Any) -> Fields:
@@ -101,9 +103,9 @@ class Producers:
         deadline = self._admin.deadline()
 
         def describe(topic: str, number: int) -> Fields:
-            self._topics.check_name(topic)
+            check_name(topic)
             asking = ListProducers(self._topics.id_of(topic, number))
-            roles = self._topics.roles(asking.partition)
+            roles = self._placement.roles(asking.partition)
             if roles and self._topics.brokers.node not in roles.replicas:
                 raise CodeError(errors.NotLeaderForPartitionError)
             reply = self._run(self._admin.session.router.ask, asking, deadline)

@@ -35,6 +35,7 @@ from cluster.services.kafka.backlog import Backlogs
 from cluster.services.kafka.batches import Header, decode_batch, is_compressed
 from cluster.services.kafka.encoding import encoded_size
 from cluster.services.kafka.leaders import Leaders
+from cluster.services.kafka.placement import Placement
 from cluster.services.kafka.redirects import redirect
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.wire import CodeError, Fields, code_of
@@ -136,13 +137,15 @@ class Records:
         self,
         admin: Admin,
         topics: Topics,
+        placement: Placement,
         backlogs: Backlogs,
         on_records: Callable[[Sequence[Record]], None] = lambda _: None,
     ) -> None:
         """`on_records` gets the records of each batch, as the producer has sent them."""
         self._on_records = on_records
         self._admin, self._topics, self._backlogs = admin, topics, backlogs
-        self._leaders = Leaders(admin.session, topics)
+        self._placement = placement
+        self._leaders = Leaders(admin.session, placement)
         self._pipelines: dict[tuple[str, int], _Pipeline] = {}
         """By topic and partition. They belong to the thread of the session."""
 
@@ -323,7 +326,7 @@ class Records:
         return {"base_offset": taken.offset, "log_start_offset": start, EARLY: taken}
 
     async def _in_transaction(self, request: Append) -> Append:
-        roles = self._topics.roles(request.partition)
+        roles = self._placement.roles(request.partition)
         if roles and roles.leader != self._topics.brokers.node:
             raise CodeError(_NOT_LEADER)
         holder = Holder(request.origin.producer, request.origin.epoch)

@@ -43,8 +43,10 @@ from cluster.services.kafka.groups import Groups
 from cluster.services.kafka.leaders import Leaders
 from cluster.services.kafka.metadata import Metadata
 from cluster.services.kafka.offsets import Offsets
+from cluster.services.kafka.placement import Placement
 from cluster.services.kafka.producers import Producers
 from cluster.services.kafka.records import NEWEST_VERSION
+from cluster.services.kafka.topic_requests import TopicRequests
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.transactions import Transactions
 from cluster.services.kafka.wire import Fields, framed
@@ -78,11 +80,16 @@ class Broker:
     def __init__(self, admin: Admin, node: int, spec: ClusterSpec) -> None:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
-        self.metadata = Metadata(admin, self.topics)
+        self.placement = Placement(admin, self.topics)
+        self.brokers.subscribe(self.placement.on_sessions_change)
+        self.topic_requests = TopicRequests(admin, self.topics, self.placement)
+        self.metadata = Metadata(
+            admin, self.topics, self.placement, self.topic_requests.create_missing
+        )
         self.groups = Groups(admin, self.brokers, spec)
         self.commits = Commits(admin, self.topics, self.groups)
         self.transactions = Transactions(admin, self.topics, self.commits)
-        self.producers = Producers(admin, self.topics)
+        self.producers = Producers(admin, self.topics, self.placement)
 
     def give_up(self, *, everything: bool) -> None:
         """Stop coordinating what has moved to another broker, or all. It does not block."""
@@ -99,7 +106,7 @@ class Connection:
         self._is_librdkafka = False
         self._topics = broker.topics
         topics, metadata = broker.topics, broker.metadata
-        leaders = Leaders(broker.admin.session, topics)
+        leaders = Leaders(broker.admin.session, broker.placement)
         fetcher = Fetcher(broker.admin, topics, leaders, backlogs)
         offsets = Offsets(broker.admin, topics, leaders)
         configs = ConfigRequests(topics)
@@ -118,10 +125,10 @@ class Connection:
             _Api(c.FetchRequest, 4, 17, fetcher.fetch),
             _Api(c.ListOffsetsRequest, 1, 9, offsets.list_offsets),
             _Api(c.OffsetForLeaderEpochRequest, 2, 4, offsets.epoch_ends),
-            _Api(a.CreateTopicsRequest, 2, 7, topics.create),
-            _Api(a.CreatePartitionsRequest, 0, 3, topics.grow),
-            _Api(a.DeleteTopicsRequest, 1, 6, topics.delete),
-            _Api(a.DeleteRecordsRequest, 0, 2, topics.trim),
+            _Api(a.CreateTopicsRequest, 2, 7, broker.topic_requests.create),
+            _Api(a.CreatePartitionsRequest, 0, 3, broker.topic_requests.grow),
+            _Api(a.DeleteTopicsRequest, 1, 6, broker.topic_requests.delete),
+            _Api(a.DeleteRecordsRequest, 0, 2, broker.topic_requests.trim),
             _Api(a.DescribeConfigsRequest, 1, 4, configs.describe),
             _Api(a.AlterConfigsRequest, 0, 2, configs.replace),
             _Api(a.IncrementalAlterConfigsRequest, 0, 1, configs.edit),

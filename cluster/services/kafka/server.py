@@ -217,9 +217,10 @@ class KafkaServer:
         self._port = port
         self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "kafka")
-        session, topics = self._broker.admin.session, self._broker.topics
-        leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
-        self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
+        session = self._broker.admin.session
+        leaders = Leaders(session, self._broker.placement)
+        acks = EarlyAcks(port.run_dir, port.node)
+        self._backlogs = Backlogs(session.router.loop, leaders, self._broker.brokers, acks)
         self._connections: set[_Intake] = set()
         self._activity = Activity(port.run_dir, port.node)
         self._record = RequestWriter(port.run_dir, port.node)
@@ -362,7 +363,11 @@ class KafkaServer:
     async def _converse(self, intake: _Intake) -> None:
         reader, writer = intake.reader, intake.writer
         records = Records(
-            self._broker.admin, self._broker.topics, self._backlogs, self._activity.note_records
+            self._broker.admin,
+            self._broker.topics,
+            self._broker.placement,
+            self._backlogs,
+            self._activity.note_records,
         )
         connection = Connection(self._broker, self._backlogs)
         produced = _Produced(records, writer, self._activity, self._threads)

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from kafka import errors
 
-from cluster.client.dlog.changes import NoSuchLogError
+from cluster.client.dlog.changes import LogExistsError, NoSuchLogError
 from cluster.client.dlog.errors import (
     AbortedError,
     FencedError,
@@ -90,3 +90,17 @@ def fields_of(holder: Holder) -> Fields:
     """Do the opposite of `holder_of`."""
     high, low = divmod(holder.epoch, 1 << _EPOCH_BITS)
     return {"producer_id": holder.producer + high, "producer_epoch": low}
+
+
+def outcome[T](work: Callable[[T], Fields | None], part: T) -> Fields:
+    """Do one part of a request. Return its fields, with an error code and a message."""
+    try:
+        return {"error_code": 0, "error_message": None} | (work(part) or {})
+    except ClientError as error:
+        return {"error_code": _code(error), "error_message": str(error)[:1000]}
+
+
+def _code(error: ClientError) -> int:
+    if isinstance(error, LogExistsError):
+        return int(errors.TopicAlreadyExistsError.errno)
+    return code_of(error, wrong=errors.InvalidRequestError, later=errors.RequestTimedOutError)

@@ -73,7 +73,7 @@ class Desk:
         self.run_until(lambda: self.sequencer.is_ready)
 
     def connect(self):
-        self.records = Records(SimpleNamespace(session=self), self, self.backlogs)
+        self.records = Records(SimpleNamespace(session=self), self, self, self.backlogs)
 
     def new_term(self):
         self.sequencer.depose()

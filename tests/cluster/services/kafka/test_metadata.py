@@ -10,6 +10,7 @@ from cluster.client.dlog.router import Router
 from cluster.emulator.status.brokers import Absence, BrokerSessions
 from cluster.services.kafka.brokers import Brokers
 from cluster.services.kafka.metadata import Metadata
+from cluster.services.kafka.topics import TopicCatalog
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Loop
 from node.dlog.messages import Failed, PartitionReport
@@ -55,14 +56,18 @@ def answerer(log, report_for, asked=None, replicas=(1, 2, 3)):
     admin = SimpleNamespace(session=session, endpoints=SimpleNamespace(cluster_id=b"id"))
     spec = SimpleNamespace(dlog_groups=2, kafka_dead_brokers="omitted")
     topics = SimpleNamespace(
-        brokers=brokers, spec=spec, by_name={"log": log}, logs=(log,), refresh=lambda _: None
+        brokers=brokers,
+        spec=spec,
+        catalog=TopicCatalog(by_name={"log": log}),
+        logs=(log,),
+        refresh=lambda _: None,
     )
-    topics.replicas = lambda *_: replicas
+    placement = SimpleNamespace(replicas=lambda *_: replicas)
     request = partial(
         SimpleNamespace, topics=None, allow_auto_topic_creation=False,
         include_topic_authorized_operations=False, include_cluster_authorized_operations=False,
     )  # fmt: skip
-    metadata = Metadata(admin, topics)
+    metadata = Metadata(admin, topics, placement, create_missing=None)
     return brokers, lambda version=12: metadata.answer(request(version=version))
 
 

@@ -9,9 +9,10 @@ from unittest.mock import Mock
 import pytest
 from kafka.protocol.producer import ProduceRequest
 
+from cluster.services.kafka.placement import Placement
 from cluster.services.kafka.records import Records
 from cluster.services.kafka.server import _Produced
-from cluster.services.kafka.topics import Topics
+from cluster.services.kafka.topics import TopicCatalog, Topics
 from cluster.services.kafka.wire import framed
 from node.dlog.catalog import LogSpec, Partition
 from tests.cluster.services.kafka.batches import plain
@@ -32,9 +33,15 @@ def test_only_a_small_uncompressed_request_for_a_known_partition_needs_no_thread
 ):
     admin = Mock()
     topics = Topics(admin, SimpleNamespace(node=1), Mock())
-    topics.by_name = {"log": LogSpec("log", (Partition(0, 0, 1),))}
+    topics.catalog = TopicCatalog(by_name={"log": LogSpec("log", (Partition(0, 0, 1),))})
     decoded_by = []
-    records = Records(admin, topics, Mock(), lambda _: decoded_by.append(threading.get_ident()))
+    records = Records(
+        admin,
+        topics,
+        Placement(admin, topics),
+        Mock(),
+        lambda _: decoded_by.append(threading.get_ident()),
+    )
     parts = [{"index": partition, "records": plain(**batch)}]
     fields = {"acks": -1, "topic_data": [{"name": topic, "partition_data": parts}]}
     frame = framed(ProduceRequest, 8, 1, fields)[4:]
