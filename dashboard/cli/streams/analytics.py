@@ -7,7 +7,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -61,6 +62,7 @@ raftdeck sql "SELECT * FROM orders JOIN 'prices.csv' USING (dish)" -o bills.parq
 
 @contextlib.contextmanager
 def _admin(options: Options) -> Iterator[Admin]:
+    """Yield the cluster's `Admin`, after checking that the extra `analytics` is installed."""
     require_extra("analytics", "datafusion")
     with open_admin(options) as admin:
         yield admin
@@ -101,32 +103,44 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
 
     Without QUERY it reads queries that end with a semicolon. There, \\d lists the tables.
     """  # noqa: D301 - the user types one backslash
-    suffix = output.suffix.removeprefix(".").replace("jsonl", "json") if output else ""
-    form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
+    form = "json" if options["as_json"] else form or _format_of(output)
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
-    form = RAW_CSV if form == "csv" and options["raw"] else form
-    for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, signal.SIG_DFL)
+    if form == "csv" and options["raw"]:
+        form = RAW_CSV
+    # A Python handler would run only when the engine returns. The default action ends the process at once.
+    for signal_number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(signal_number) is not signal.SIG_IGN:
+            signal.signal(signal_number, signal.SIG_DFL)
     if query is not None:
-        _go_on_in_new_session(output)
+        _fork_into_new_session(output)
         if output is not None:
-            _check_result(query, QUERY_RESULT, output)
+            _check_result_file(query, QUERY_RESULT, output)
     step = "" if query is None else "running the query"
     with progress.showing(step), _warehouse(options) as warehouse:
         if query is None:
             _prompt(warehouse, form)
         elif output is None:
-            _answer(warehouse, query, form, sys.stdout.buffer)
+            _run_query(warehouse, query, form, sys.stdout.buffer)
         else:
-            _answer_to_file(warehouse, query, form, QUERY_RESULT, output)
+            _run_query_to_file(warehouse, query, form, QUERY_RESULT, output)
             note(f"wrote {output}")
+
+
+def _format_of(output: Path | None) -> str:
+    """Return the format that the suffix of an output file names, or else "table"."""
+    if output is None:
+        return "table"
+    suffix = output.suffix.removeprefix(".").replace("jsonl", "json")
+    return suffix if suffix in _FORMATS else "table"
 
 
 @contextlib.contextmanager
 def _warehouse(options: Options) -> Iterator[Warehouse]:
-    """Without a cluster that has logs, only a query that needs a log fails."""
+    """Yield a `Warehouse` for the cluster. If no cluster with logs runs, yield one that can query only files.
+
+    If the user has named a cluster with --cluster, its absence is an error.
+    """
     require_extra("analytics", "datafusion")
     from cluster.services.sql.warehouse import Warehouse
 
@@ -138,15 +152,19 @@ def _warehouse(options: Options) -> Iterator[Warehouse]:
             source = click.get_current_context().get_parameter_source("cluster")
             if source is click.core.ParameterSource.COMMANDLINE:
                 raise
-            stack.enter_context(_without_logs(error))
+            stack.enter_context(_explaining_missing_cluster(error))
             cluster = None
-        with Warehouse(cluster, threads=options["threads"], timeout=options["timeout"]) as found:
-            yield found
+        with Warehouse(
+            cluster, threads=options["threads"], timeout=options["timeout"]
+        ) as warehouse:
+            yield warehouse
 
 
 @contextlib.contextmanager
-def _without_logs(reason: CommandError) -> Iterator[None]:
-    if click.get_current_context().params["query"] is None:
+def _explaining_missing_cluster(reason: CommandError) -> Iterator[None]:
+    """Convert the errors of queries that run without a cluster. `reason` says why there is no cluster."""
+    is_prompt = click.get_current_context().params["query"] is None
+    if is_prompt:
         note(f"only files are tables: {reason}")
     try:
         yield
@@ -157,21 +175,29 @@ def _without_logs(reason: CommandError) -> Iterator[None]:
         raise CommandError(Exit.USAGE, str(error)) from None
 
 
-def _go_on_in_new_session(output: Path | None) -> None:
-    """Return in a child, so that `step_back` can lower its session. The parent waits, and ends as the child."""
+def _fork_into_new_session(output: Path | None) -> None:
+    """Fork, and return only in the child, which leads a new session. The parent exits with the child's status.
+
+    Linux schedules each session as a group. With its own session, a long query can lower its priority
+    (`step_back`) without slowing the user's shell. The terminal's Ctrl-C reaches only the parent, which forwards it.
+    """
     parent = os.getpid()
-    if not (child := os.fork()):
+    child = os.fork()
+    if child == 0:
         os.setsid()
         if not die_with_parent(parent):
             os._exit(Exit.FAILED)
         return
 
     def interrupt(*_: object) -> None:
+        """Forward Ctrl-C to the child. The first Ctrl-C starts the timer after which `kill` runs."""
         os.kill(child, signal.SIGINT)
-        if not signal.getitimer(signal.ITIMER_REAL)[0]:
+        seconds_left, _interval = signal.getitimer(signal.ITIMER_REAL)
+        if not seconds_left:
             signal.alarm(_INTERRUPT_S)
 
     def kill(*_: object) -> None:
+        """Kill a child that has ignored Ctrl-C, remove its partial output, and exit."""
         os.kill(child, signal.SIGKILL)
         os.waitpid(child, 0)
         if output is not None:
@@ -180,50 +206,57 @@ def _go_on_in_new_session(output: Path | None) -> None:
 
     signal.signal(signal.SIGALRM, kill)
     signal.signal(signal.SIGINT, interrupt)
-    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    _, status = os.waitpid(child, 0)
+    code = os.waitstatus_to_exitcode(status)
     signal.alarm(0)
+    # -N means that signal N has ended the child. Shells report that as 128 + N.
     os._exit(code if code >= 0 else 128 - code)
 
 
-def _check_result(query: str, kind: OutputKind, path: Path) -> None:
-    """Refuse an output that the query reads, alone or as a part of a table."""
+def _check_result_file(query: str, kind: OutputKind, path: Path) -> None:
+    """Refuse to overwrite a file that the query reads, by name or as a part of a directory or pattern."""
     require_extra("analytics", "datafusion")
     from cluster.services.sql.clauses import file_names_in
     from cluster.services.sql.listing import joined_table
 
     tables = file_names_in(query)
     inputs = [Path(os.path.expanduser(name)) for name in tables]
-    check_output(path, kind, [path] if path.is_file() and joined_table(tables, path) else inputs)
+    if path.is_file() and joined_table(tables, path):
+        inputs = [path]
+    check_output(path, kind, inputs)
 
 
-def _answer_to_file(
+def _run_query_to_file(
     warehouse: Warehouse, query: str, form: str, kind: OutputKind, path: Path
 ) -> None:
-    """A query that fails leaves an older file as it was."""
+    """Run a query, and write its result to `path`. If the query fails, an existing file stays unchanged."""
     from cluster.services.sql.clauses import file_names_in
     from cluster.services.sql.listing import joined_table, result_marks
 
     tables = file_names_in(query)
     with open_output(path, kind, tell=note) as file:
-        _answer(warehouse, query, form, file, result_marks(tables, path))
+        _run_query(warehouse, query, form, file, result_marks(tables, path))
     if table := joined_table(tables, path):
         text = f"warning: {path} is now a part of the table '{table}', and adds its rows to it"
         note(printable(text))
 
 
-def _answer(
+def _run_query(
     warehouse: Warehouse, query: str, form: str, file: Any, marks: dict[bytes, bytes] | None = None
 ) -> None:
+    """Run a query, and write its result to `file`. After `_SHORT_S` of CPU time, lower the process's priority."""
     from cluster.services.sql.warehouse import step_back
 
-    ended, limit = threading.Event(), time.process_time() + _SHORT_S
+    ended = threading.Event()
+    cpu_time_limit = time.process_time() + _SHORT_S
 
-    def watch() -> None:
+    def lower_priority_if_long() -> None:
+        """Poll the CPU time until the query ends, and use only idle cores once the limit has passed."""
         while not ended.wait(0.1):
-            if time.process_time() > limit:
+            if time.process_time() > cpu_time_limit:
                 step_back()
 
-    threading.Thread(target=watch, daemon=True).start()
+    threading.Thread(target=lower_priority_if_long, daemon=True).start()
     try:
         write_result(warehouse, query, form, file, marks=marks)
     finally:
@@ -231,13 +264,16 @@ def _answer(
 
 
 def _prompt(warehouse: Warehouse, form: str) -> None:
-    """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
+    """Read queries from stdin and run them, until the input ends or the user quits.
+
+    At a terminal, an error or Ctrl-C ends only the current query. With piped input, the first error ends the command.
+    """
     from cluster.services.sql.syntax import Script
 
-    is_person = sys.stdin.isatty()
+    is_terminal = sys.stdin.isatty()
     lines = _stdin_lines()
     script = Script()
-    if is_person:
+    if is_terminal:
         import readline  # noqa: F401 - it gives `input` its editing and history
 
         note("end a query with ; and leave with Ctrl-D")
@@ -245,29 +281,32 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
     while True:
         try:
             prompt = "sql> " if script.is_blank else "   > "
-            line = input(prompt) if is_person else next(lines)
+            line = input(prompt) if is_terminal else next(lines)
             command = line.strip() if script.is_blank else ""
             if command.lower().rstrip(";") in ("help", "show tables"):
                 command = "\\d"
             if command in ("\\q", "exit", "quit"):
                 return
             if command.startswith("\\"):
-                _command(warehouse, command, form)
+                _run_statement(warehouse, command, form)
                 continue
             for statement in script.add(line):
                 began = time.monotonic()
-                _command(warehouse, statement, form)
-                if is_person:
+                _run_statement(warehouse, statement, form)
+                if is_terminal:
                     note(f"({time.monotonic() - began:.2f} s)")
         except EOFError, StopIteration:
             for statement in script.end():
-                _command(warehouse, statement, form)
+                _run_statement(warehouse, statement, form)
             return
         except (ClientError, KeyboardInterrupt) as error:
-            if not is_person:
+            if not is_terminal:
                 raise
-            script = Script()
-            note(printable(f"Error: {error}", keep="\n") if isinstance(error, ClientError) else "")
+            script = Script()  # discard an unfinished statement
+            if isinstance(error, ClientError):
+                note(printable(f"Error: {error}", keep="\n"))
+            else:
+                note("")  # end the line on which the terminal has echoed ^C
 
 
 def _stdin_lines() -> Iterator[str]:
@@ -276,55 +315,67 @@ def _stdin_lines() -> Iterator[str]:
         yield from (line.removesuffix("\n") for line in text)
 
 
-def _command(warehouse: Warehouse, text: str, form: str) -> None:
+def _run_statement(warehouse: Warehouse, text: str, form: str) -> None:
+    """Run one SQL statement, or one of the backslash commands that list tables and columns."""
     if text == "\\d":
         click.echo("\n".join(warehouse.logs()))
     elif text.startswith("\\d "):
-        _answer(warehouse, f'DESCRIBE "{text[3:].strip(" ;")}"', form, sys.stdout.buffer)
+        table = text.removeprefix("\\d ").strip(" ;")
+        _run_query(warehouse, f'DESCRIBE "{table}"', form, sys.stdout.buffer)
     elif text.strip(";"):
-        _answer(warehouse, text, form, sys.stdout.buffer)
+        _run_query(warehouse, text, form, sys.stdout.buffer)
 
 
 # ---- the archive --------------------------------------------------------------------------
 
 
-def _warn(options: Options) -> Mapping[str, str]:
-    """Say if no archiver runs, or what holds it up."""
+def _report_archiver_problems(options: Options) -> Mapping[str, str]:
+    """Print and return the archiver's problems, by what they affect. If no archiver runs, say how to start one."""
     cluster = attach(options["cluster"])
-    problems = problems_in(cluster.spec.data_dir / DIRECTORY)
-    if problems is None and not cluster.spec.has_archiver:
-        note(
-            "no archiver runs. Start one: raftdeck archive run; or start the cluster with --archive"
-        )
-    if problems is not None and is_archiver_frozen(cluster.spec.data_dir / DIRECTORY):
+    directory = cluster.spec.data_dir / DIRECTORY
+    problems = problems_in(directory)
+    if problems is None:  # no archiver runs
+        if not cluster.spec.has_archiver:
+            note(
+                "no archiver runs. Start one: raftdeck archive run; or start the cluster with --archive"
+            )
+        return {}
+    if is_archiver_frozen(directory):
         problems[ARCHIVER] = "its process is stopped by a signal"
-    for name, text in (problems or {}).items():
+    for name, text in problems.items():
         note(f"{name}: {text}")
-    return problems or {}
+    return problems
 
 
-def _names(text: str | None) -> tuple[str, ...] | None:
-    return (
-        None
-        if text is None
-        else tuple(dict.fromkeys(x.strip() for x in text.split(",") if x.strip()))
-    )
+def _parse_names(text: str | None) -> tuple[str, ...] | None:
+    """Split a comma-separated list, and drop empty and repeated names. None stays None."""
+    if text is None:
+        return None
+    names = (name.strip() for name in text.split(","))
+    return tuple(dict.fromkeys(name for name in names if name))
 
 
-def _typed(columns: Sequence[str]) -> dict[str, Any]:
-    typed: dict[str, Any] = {
-        name: kind.lower() for name, _, kind in (column.rpartition(":") for column in columns)
-    }
-    if not set(typed.values()) <= set(KINDS):
+def _parse_column_types(columns: Sequence[str]) -> dict[str, Any]:
+    """Parse the NAME:TYPE values of --column into the type of each name."""
+    types: dict[str, Any] = {}
+    for column in columns:
+        name, _, type_name = column.rpartition(":")
+        types[name] = type_name.lower()
+    if any(type_name not in KINDS for type_name in types.values()):
         raise click.UsageError(f"--column takes NAME:TYPE, and TYPE is one of {', '.join(KINDS)}")
-    return typed
+    return types
 
 
-def _words(table: Table) -> str:
-    words = ["trims the log" if table.trim else "does not trim", f"every {table.segment_s:g} s"]
-    words += [f"sorted by {','.join(table.sort_by)}"] if table.sort_by else []
-    words += [f"bloom filters on {','.join(table.bloom)}"] if table.bloom else []
-    return "; ".join([*words, "full-text index"] if table.search else words)
+def _describe_settings(table: Table) -> str:
+    """Describe the archive settings of a log in one line."""
+    phrases = ["trims the log" if table.trim else "does not trim", f"every {table.segment_s:g} s"]
+    if table.sort_by:
+        phrases.append(f"sorted by {','.join(table.sort_by)}")
+    if table.bloom:
+        phrases.append(f"bloom filters on {','.join(table.bloom)}")
+    if table.search:
+        phrases.append("full-text index")
+    return "; ".join(phrases)
 
 
 @verb(
@@ -360,22 +411,34 @@ def _words(table: Table) -> str:
 @common
 def add(name: str, columns: Sequence[str], **options: Any) -> None:
     """Archive a log, or change its archive settings."""
-    typed = _typed(columns)
-    settings = {x: options[x] for x in ("search", "trim", "segment_s")}
-    settings |= {x: _names(options[x]) for x in ("sort_by", "bloom")}
+    column_types = _parse_column_types(columns)
+    settings = {
+        "search": options["search"],
+        "trim": options["trim"],
+        "segment_s": options["segment_s"],
+        "sort_by": _parse_names(options["sort_by"]),
+        "bloom": _parse_names(options["bloom"]),
+    }
+    given = {setting: value for setting, value in settings.items() if value is not None}
     with _admin(options) as admin:
         from cluster.services.sql.tables import archive
 
-        table = archive(admin, name, typed, **{x: y for x, y in settings.items() if y is not None})
+        table = archive(admin, name, column_types, **given)
         log = admin.log(name)
     if log.retain_s or log.retain_bytes:
         note(
             f"warning: the retention of {name} does not wait for the archiver; see: raftdeck dlog alter"
         )
-    fields = ", ".join(f"{x}:{kind}" for x, kind in (table.columns or {}).items())
-    fields = "those of the first records" if table.columns is None else fields or "none"
-    show(options, f"{name}: {_words(table)}\ncolumns from JSON: {printable(fields)}", table=table)
-    _warn(options)
+    if table.columns is None:
+        fields = "those of the first records"
+    else:
+        fields = ", ".join(f"{field}:{kind}" for field, kind in table.columns.items()) or "none"
+    show(
+        options,
+        f"{name}: {_describe_settings(table)}\ncolumns from JSON: {printable(fields)}",
+        table=table,
+    )
+    _report_archiver_problems(options)
 
 
 @verb("ls", example="raftdeck archive ls")
@@ -389,9 +452,11 @@ def ls(**options: Any) -> int:
     with _admin(options) as admin:
         tables = Catalog(admin).tables()
         rows = [
-            _archive_row(admin, x, tables[id_of(x)]) for x in admin.logs() if id_of(x) in tables
+            _archive_row(admin, log, tables[id_of(log)])
+            for log in admin.logs()
+            if id_of(log) in tables
         ]
-    problems = _warn(options)
+    problems = _report_archiver_problems(options)
     show(options, _listing(rows), tables=rows, problems=problems)
     if not rows:
         note("no log is archived; see: raftdeck archive add --help")
@@ -399,31 +464,46 @@ def ls(**options: Any) -> int:
 
 
 def _archive_row(admin: Admin, log: LogSpec, table: Table) -> dict[str, Any]:
-    """Describe an archive. Warn of its gaps, and name the groups that hold its trimming back."""
-    spans = admin.offsets(log, range(len(log.partitions)))
-    found = Catalog(admin).segments(id_of(log))
-    ends = {n: max([x.start, *(each.end for each in found[n])]) for n, x in spans.items()}
-    gaps = {n: gaps_of(table, n, found[n], x.start) for n, x in spans.items()}
+    """Return the row of `archive ls` for one log. Warn about its gaps, and about groups that delay its trimming."""
+    stored = admin.offsets(log, range(len(log.partitions)))
+    segments_by_partition = Catalog(admin).segments(id_of(log))
+    archived_ends = {}
+    gaps = {}
+    for number, offsets in stored.items():
+        segments = segments_by_partition[number]
+        archived_ends[number] = max([offsets.start, *(segment.end for segment in segments)])
+        gaps[number] = gaps_of(table, number, segments, offsets.start)
     for text in gap_warnings(log.name, gaps):
         note(f"warning: {text}")
-    for group, offsets in admin.session.run(admin.groups.positions, log).items():
-        if table.trim and any(max(offsets[n], x.start) < ends[n] for n, x in spans.items()):
+    for group, positions in admin.session.run(admin.groups.positions, log).items():
+        if table.trim and any(
+            max(positions[number], offsets.start) < archived_ends[number]
+            for number, offsets in stored.items()
+        ):
             note(f"{log.name}: trimming waits for the consumer group {group}")
-    segments = [segment for own in found.values() for segment in own]
+    all_segments = list(chain.from_iterable(segments_by_partition.values()))
     return {
         "log": log.name,
-        "segments": len(segments),
-        "rows": sum(x.rows for x in segments),
-        "bytes": sum(x.size for x in segments),
-        "waiting": sum(max(0, x.stop - ends[n]) for n, x in spans.items()),
+        "segments": len(all_segments),
+        "rows": sum(segment.rows for segment in all_segments),
+        "bytes": sum(segment.size for segment in all_segments),
+        "waiting": sum(
+            max(0, offsets.stop - archived_ends[number]) for number, offsets in stored.items()
+        ),
         "missed": sum(map(count_of, gaps.values())),
-        "settings": _words(table),
+        "settings": _describe_settings(table),
     }
 
 
 def _listing(rows: list[dict[str, Any]]) -> str:
-    cells = [[f"{x:,}" if isinstance(x, int) else str(x) for x in row.values()] for row in rows]
-    return aligned([name.upper() for name in rows[0]], cells) if rows else ""
+    """Format rows as a table whose headings are their keys; an empty string if there are no rows."""
+    if not rows:
+        return ""
+    cells = [
+        [f"{value:,}" if isinstance(value, int) else str(value) for value in row.values()]
+        for row in rows
+    ]
+    return aligned([name.upper() for name in rows[0]], cells)
 
 
 @verb("run", example="raftdeck archive run")
@@ -447,7 +527,10 @@ def run(cluster: str | None) -> None:
 # ---- views --------------------------------------------------------------------------------
 
 
-def _duration(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+def _parse_duration_ms(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> int | None:
+    """Parse the value of an option, such as "10s", into milliseconds. A missing option is None."""
     if text is None:
         return None
     try:
@@ -490,23 +573,25 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     metavar="LOG",
     help="The log to read, from its first record on.",
 )
-@click.option("--window", callback=_duration, metavar="TIME", help="Windows of this length.")
+@click.option(
+    "--window", callback=_parse_duration_ms, metavar="TIME", help="Windows of this length."
+)
 @click.option(
     "--every",
-    callback=_duration,
+    callback=_parse_duration_ms,
     metavar="TIME",
     help="With --window: start a window at this interval (sliding). [they do not overlap]",
 )
 @click.option(
     "--session",
-    callback=_duration,
+    callback=_parse_duration_ms,
     metavar="TIME",
     help="Windows that end after a pause of this length.",
 )
 @click.option("--join", metavar="LOG", help="Pairs of records of both logs that are equal in --by.")
 @click.option(
     "--within",
-    callback=_duration,
+    callback=_parse_duration_ms,
     metavar="TIME",
     help="With --join: the maximum difference between their times.",
 )
@@ -520,7 +605,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
 )
 @click.option(
     "--lateness",
-    callback=_duration,
+    callback=_parse_duration_ms,
     default="1s",
     metavar="TIME",
     help="Wait this long for records that are out of order. A later one stops the view. [1s]",
@@ -528,7 +613,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
 @click.option("--drop-late", is_flag=True, help="Drop the records that come too late, and go on.")
 @click.option(
     "--ahead",
-    callback=_duration,
+    callback=_parse_duration_ms,
     default="0s",
     metavar="TIME",
     help="Expect timestamps up to this far in the future. Timestamps far beyond that do not close"
@@ -548,38 +633,23 @@ def create(
         return
     if options.get("columns"):
         raise click.UsageError("--column needs --sql")
-    sizes = [x for x in ("window", "session", "within") if options[x] is not None]
-    if (
-        len(sizes) != 1
-        or (join is None) == (sizes == ["within"])
-        or (options["every"] is not None and sizes != ["window"])
-    ):
-        raise click.UsageError(
-            "give --sql, or --window (perhaps with --every), or --session, or --join with --within"
-        )
+    size_option = _size_option(join, options)
     if source is None:
         raise click.UsageError("give the log to read with --from")
-    parsed = [
-        re.fullmatch(r'\s*(\w+)\s*\(\s*"?([^"*\s].*?)"?\s*\)\s*', text) for text in aggregates
-    ]
-    if not all(parsed):
-        raise click.UsageError(
-            "--aggregate takes a function and a field, such as 'sum(price)'. A count is always included"
-        )
     kinds: dict[str, Any] = {
         "window": "tumble" if options["every"] is None else "slide",
         "session": "session",
         "within": "join",
     }
     view = View(
-        name,
-        kinds[sizes[0]],
-        (source,) if join is None else (source, join),
-        options[sizes[0]],
-        options["every"] or 0,
-        _names(options["by"]) or (),
-        tuple((x[1].lower(), x[2]) for x in parsed if x),
-        options["lateness"],
+        name=name,
+        kind=kinds[size_option],
+        logs=(source,) if join is None else (source, join),
+        size_ms=options[size_option],
+        step_ms=options["every"] or 0,
+        keys=_parse_names(options["by"]) or (),
+        aggregates=tuple(_parse_aggregate(text) for text in aggregates),
+        lateness_ms=options["lateness"],
         ahead_ms=options["ahead"],
         drops_late=options["drop_late"],
     )
@@ -588,23 +658,58 @@ def create(
         from cluster.services.sql.views import create_view
 
         view = create_view(admin, view)
-        known = first_columns(admin, admin.log(source))
-    used = {*view.keys, *(column for _, column in view.aggregates)} - {"key"}
-    if known is not None and (
-        unknown := sorted(x for x in used if not {x, f"value.{x}"} & known.keys())
-    ):
-        note(f"warning: the first records of {source} have no field {', '.join(unknown)}")
+        known_fields = first_columns(admin, admin.log(source))
+    if known_fields is not None and (missing := _missing_fields(view, known_fields)):
+        note(f"warning: the first records of {source} have no field {', '.join(missing)}")
     show(options, f"created the view {name}", view=view)
-    _warn(options)
+    _report_archiver_problems(options)
+
+
+def _size_option(join: str | None, options: Options) -> str:
+    """Return the option that sets the size of a view's windows: "window", "session" or "within".
+
+    Raises `click.UsageError` unless the user has given exactly one, with the options that belong to it.
+    """
+    given = [option for option in ("window", "session", "within") if options[option] is not None]
+    if len(given) == 1:
+        join_fits = (join is not None) == (given[0] == "within")
+        every_fits = options["every"] is None or given[0] == "window"
+        if join_fits and every_fits:
+            return given[0]
+    raise click.UsageError(
+        "give --sql, or --window (perhaps with --every), or --session, or --join with --within"
+    )
+
+
+def _parse_aggregate(text: str) -> tuple[str, str]:
+    """Parse a value of --aggregate, such as `sum(price)`, into the function and the field. The field may be quoted."""
+    call = re.fullmatch(r'\s*(?P<function>\w+)\s*\(\s*"?(?P<field>[^"*\s].*?)"?\s*\)\s*', text)
+    if call is None:
+        raise click.UsageError(
+            "--aggregate takes a function and a field, such as 'sum(price)'. A count is always included"
+        )
+    return call["function"].lower(), call["field"]
+
+
+def _missing_fields(view: View, known_fields: Container[str]) -> list[str]:
+    """Return the fields that a view groups by or aggregates, but that are not among `known_fields`."""
+    used = {*view.keys, *(field for _, field in view.aggregates)}
+    used.discard("key")  # every record has a key
+    return sorted(
+        field
+        for field in used
+        if field not in known_fields and f"value.{field}" not in known_fields
+    )
 
 
 def _create_from_query(name: str, query: str, options: dict[str, Any]) -> None:
+    """Do the work of `view create --sql`."""
     context = click.get_current_context()
     for option in context.command.params:
-        given = context.get_parameter_source(option.name or "")
-        if option.name in _WINDOW_OPTIONS and given is click.core.ParameterSource.COMMANDLINE:
+        source = context.get_parameter_source(option.name or "")
+        if option.name in _WINDOW_OPTIONS and source is click.core.ParameterSource.COMMANDLINE:
             raise click.UsageError(f"--sql cannot be combined with {option.opts[0]}")
-    columns = _typed(options["columns"])
+    columns = _parse_column_types(options["columns"])
     with _admin(options) as admin:
         from cluster.services.sql.views import create_sql_view
 
@@ -613,7 +718,7 @@ def _create_from_query(name: str, query: str, options: dict[str, Any]) -> None:
     if log.retain_s or log.retain_bytes:
         note(f"warning: the view keeps counting records that the retention of {log.name} removes")
     show(options, f"created the view {name}", view=view)
-    _warn(options)
+    _report_archiver_problems(options)
 
 
 @verb("ls", example="raftdeck view ls")
@@ -628,13 +733,17 @@ def list_views(**options: Any) -> int:
     with _admin(options) as admin:
         directory = attach(options["cluster"]).spec.data_dir / DIRECTORY
         views = Catalog(admin).listed_views()
-        found = [_view_row(admin, directory, name, view) for name, view in views.items()]
-    for text in (x for _, more in found for x in more["warnings"]):
-        note(f"warning: {printable(text)}")
-    rows = [row for row, _ in found]
-    broken = {f"view {row['view']}": more["problem"] for row, more in found if "problem" in more}
-    problems = broken | dict(_warn(options))
-    show(options, _listing(rows), views=[row | more for row, more in found], problems=problems)
+        described = [_view_row(admin, directory, name, view) for name, view in views.items()]
+    problems = {}
+    for row, details in described:
+        for text in details["warnings"]:
+            note(f"warning: {printable(text)}")
+        if "problem" in details:
+            problems[f"view {row['view']}"] = details["problem"]
+    problems.update(_report_archiver_problems(options))
+    rows = [row for row, _ in described]
+    documents = [row | details for row, details in described]
+    show(options, _listing(rows), views=documents, problems=problems)
     if not rows:
         note("there is no view; see: raftdeck view create --help")
     return Exit.FAILED if problems else Exit.HELD
@@ -643,38 +752,55 @@ def list_views(**options: Any) -> int:
 def _view_row(
     admin: Admin, directory: Path, name: str, view: View | LogError
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the cells of a view, and the fields that only JSON has. A broken view gets a row too."""
+    """Return the row of `view ls` for one view, and the details that only --json shows.
+
+    A broken view also gets a row. Its details have the key "problem".
+    """
     from cluster.services.sql.freshness import SEE_LIST, read_view
     from cluster.services.sql.views import SKEW_MS_MAX
 
     row: dict[str, Any] = {"view": name}
     row |= dict.fromkeys(("kind", "from", "behind", "late", "missed", "watermark"), "–")
-    more: dict[str, Any] = {}
+    details: dict[str, Any] = {}
     try:
         if isinstance(view, LogError):
             raise view
         row |= {"kind": view.kind, "from": ",".join(view.logs)}
-        more |= {"sql": view.sql} if view.sql else {}
-        own, state, warnings, _ = read_view(admin, directory, admin.log(name), wait_s=0)
-        if own is None:
+        if view.sql:
+            details["sql"] = view.sql
+        stored_view, state, warnings, _ = read_view(admin, directory, admin.log(name), wait_s=0)
+        if stored_view is None:
             raise LogError(f"its log {name} was removed; create the view again")
     except ClientError as error:
-        return row, more | {"warnings": [f"{name}: {error}"], "problem": str(error)}
-    more["warnings"] = warnings = [x.replace(SEE_LIST, "") for x in warnings]
+        return row, details | {"warnings": [f"{name}: {error}"], "problem": str(error)}
+    # The advice to run `view ls` is useless in the output of `view ls`.
+    warnings = [warning.replace(SEE_LIST, "") for warning in warnings]
+    details["warnings"] = warnings
     if state is None:
-        return row, more | {"problem": warnings[0].removeprefix(f"{name}: ")}
+        return row, details | {"problem": warnings[0].removeprefix(f"{name}: ")}
     logs = {id_of(log): log for log in admin.logs()}
-    if not logs.keys() >= set(view.ids):
-        return row, more
-    is_ahead = state.watermark > 1000 * time.time() + SKEW_MS_MAX
-    if is_ahead and state.late and view.ahead_ms is None:
+    if any(log_id not in logs for log_id in view.ids):  # one of the view's logs was removed
+        return row, details
+    is_in_future = state.watermark > 1000 * time.time() + SKEW_MS_MAX
+    if is_in_future and state.late and view.ahead_ms is None:
         warnings.append(f"{name}: its watermark is in the future; create the view again")
-    spans = zip(state.offsets, (admin.offsets(logs[x]) for x in view.ids[2:]), strict=True)
-    behind = sum(max(0, x.stop - at.get(n, 0)) for at, own in spans for n, x in own.items())
+    sources = [logs[log_id] for log_id in view.ids[2:]]  # the first two logs are the view's own
+    behind = _unread_offsets(admin, sources, state.offsets)
     row |= {"behind": behind, "late": state.late, "missed": state.missed}
     if state.watermark:
         row["watermark"] = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(state.watermark // 1000))
-    return row, more
+    return row, details
+
+
+def _unread_offsets(
+    admin: Admin, sources: Sequence[LogSpec], positions: Sequence[Mapping[int, int]]
+) -> int:
+    """Count the offsets that a view has yet to read. `positions` has its next offset by partition, for each source."""
+    unread = 0
+    for log, next_offsets in zip(sources, positions, strict=True):
+        for number, offsets in admin.offsets(log).items():
+            unread += max(0, offsets.stop - next_offsets.get(number, 0))
+    return unread
 
 
 @verb("rm", example="raftdeck view rm sales")
@@ -702,6 +828,7 @@ def view_group() -> None:
     """Keep queries, windows and joins of logs up to date (docs/how-to/analytics.md)."""
 
 
-for _group, _verbs in ((archive_group, (add, ls, run)), (view_group, (create, list_views, rm))):
-    for _verb in _verbs:
-        _group.add_command(_verb)
+for _verb in (add, ls, run):
+    archive_group.add_command(_verb)
+for _verb in (create, list_views, rm):
+    view_group.add_command(_verb)

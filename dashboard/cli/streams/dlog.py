@@ -42,15 +42,22 @@ from node.limits import MIB
 _COPIES: Final = click.IntRange(1, COPIES_MAX)
 
 
-def _alterable(function: Any) -> Any:
-    def nodes(_: click.Context, __: click.Parameter, text: str | None) -> tuple[int, ...] | None:
-        if text is None or text == "all":
-            return None if text is None else ()
-        try:
-            return tuple(int(each.strip().lower().removeprefix("n")) for each in text.split(","))
-        except ValueError:
-            raise click.BadParameter("give `all`, or a list such as n1,n2,n4") from None
+def _parse_nodes(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> tuple[int, ...] | None:
+    """Parse the value of --nodes into node numbers. "all" is the empty tuple, and a missing option is None."""
+    if text is None:
+        return None
+    if text == "all":
+        return ()
+    try:
+        return tuple(int(name.strip().lower().removeprefix("n")) for name in text.split(","))
+    except ValueError:
+        raise click.BadParameter("give `all`, or a list such as n1,n2,n4") from None
 
+
+def _alterable(function: Any) -> Any:
+    """Add the options that both `create` and `alter` have."""
     for option in (
         click.option(
             "--retain-bytes",
@@ -63,7 +70,7 @@ def _alterable(function: Any) -> Any:
         ),
         click.option(
             "--nodes",
-            callback=nodes,
+            callback=_parse_nodes,
             metavar="LIST",
             help="The nodes that store records: n1,n2,n4 or all.",
         ),
@@ -73,6 +80,7 @@ def _alterable(function: Any) -> Any:
 
 
 def _given(options: Options, *wanted: str) -> dict[str, Any]:
+    """Return those of the `wanted` options that the user has given."""
     return {name: options[name] for name in wanted if options[name] is not None}
 
 
@@ -125,21 +133,21 @@ def create(name: str, partitions: int, **options: Any) -> None:
 
     docs/explanation/dlog.md explains the choices.
     """
-    how = _given(options, "n", "w", "r", "copysets", "block", "scatter")
+    replication_options = _given(options, "n", "w", "r", "copysets", "block", "scatter")
     for option, rule in (("block", "sticky"), ("scatter", "cidon")):
-        if option in how and how.get("copysets") != rule:
+        if option in replication_options and replication_options.get("copysets") != rule:
             raise click.UsageError(f"--{option} is only for --copysets {rule}")
     with open_admin(options) as admin:
         log = admin.create(
             name,
             partitions,
-            replication=admin.replication(options["nodes"], **how),
+            replication=admin.replication(options["nodes"], **replication_options),
             sequencer_stores=not options["coordinate"],
             **_given(options, "nodes", "retain_s", "retain_bytes", "compact"),
         )
-        promised = log.promises(tuple(admin.members()))
-    lines = [f"created {name}: {settings_of(log)}", *promised.lines()]
-    show(options, "\n".join(lines), log=log, promises=promised)
+        guarantees = log.promises(tuple(admin.members()))
+    lines = [f"created {name}: {settings_of(log)}", *guarantees.lines()]
+    show(options, "\n".join(lines), log=log, promises=guarantees)
 
 
 @verb("ls", example="raftdeck dlog ls")
@@ -148,10 +156,13 @@ def ls(**options: Any) -> None:
     """List the logs."""
     with open_admin(options) as admin:
         logs = admin.logs()
-        is_lost = not logs and admin.has_unlisted_records()
-    rows = [[x.name, str(sum(not p.closed for p in x.partitions)), settings_of(x)] for x in logs]
+        has_lost_catalog = not logs and admin.has_unlisted_records()
+    rows = []
+    for log in logs:
+        open_partitions = sum(not partition.closed for partition in log.partitions)
+        rows.append([log.name, str(open_partitions), settings_of(log)])
     show(options, aligned(("LOG", "PARTITIONS", "SETTINGS"), rows) if rows else "", logs=logs)
-    if is_lost:
+    if has_lost_catalog:
         note(f"warning: {UNLISTED}")
     elif not logs:
         note("there is no log yet; create one with: raftdeck dlog create NAME")
@@ -165,47 +176,73 @@ def ls(**options: Any) -> None:
 def describe(name: str, partitions: Sequence[int], epochs: bool, **options: Any) -> None:
     """Show the partitions of a log. END is the offset of the next record."""
     with open_admin(options) as admin:
-        reports, log = admin.describe(name, partitions or None), admin.log(name)
-        promised = log.promises(tuple(admin.members()))
-    lines = [f"{name}: {settings_of(log)}", *promised.lines(), "", _table(log, reports)]
-    lines += [f"partition {n}: {x.now.problem}" for n, x in reports.items() if x.now.problem]
-    lines += [
-        f"partition {n}: a transaction is open from offset {x.now.released - x.now.unstable} on; consumers wait there"
-        for n, x in reports.items()
-        if x.now.unstable
-    ]
+        reports = admin.describe(name, partitions or None)
+        log = admin.log(name)
+        guarantees = log.promises(tuple(admin.members()))
+    lines = [f"{name}: {settings_of(log)}", *guarantees.lines(), "", _partition_table(log, reports)]
+    lines += _warnings(reports)
+    if epochs:
+        lines += ["", _epoch_table(reports)]
+    documents = []
+    for report in reports.values():
+        epoch_documents = [msgspec.structs.asdict(epoch) for epoch in report.epochs]
+        documents.append(msgspec.to_builtins(report.now) | {"epochs": epoch_documents})
+    show(options, "\n".join(lines), log=log, promises=guarantees, partitions=documents)
+
+
+def _warnings(reports: Mapping[int, PartitionReport]) -> list[str]:
+    """Return a line for each partition that has a problem, and then for each that has an open transaction."""
+    problems = []
+    open_transactions = []
+    for number, report in reports.items():
+        status = report.now
+        if status.problem:
+            problems.append(f"partition {number}: {status.problem}")
+        if status.unstable:
+            stable_end = status.released - status.unstable
+            open_transactions.append(
+                f"partition {number}: a transaction is open from offset {stable_end} on; consumers wait there"
+            )
+    return problems + open_transactions
+
+
+def _epoch_table(reports: Mapping[int, PartitionReport]) -> str:
+    """Format a table with one row for each epoch of each partition."""
     rows = [
         [
             str(number),
-            str(x.number),
-            f"n{x.sequencer}",
-            str(x.start),
-            "open" if x.end is None else str(x.end),
-            names(x.placement.nodes),
+            str(epoch.number),
+            f"n{epoch.sequencer}",
+            str(epoch.start),
+            "open" if epoch.end is None else str(epoch.end),
+            names(epoch.placement.nodes),
         ]
         for number, report in reports.items()
-        for x in report.epochs
+        for epoch in report.epochs
     ]
-    if epochs:
-        lines += [
-            "",
-            aligned(("PARTITION", "EPOCH", "SEQUENCER", "START", "END", "NODE SET"), rows),
-        ]
-    found = [
-        msgspec.to_builtins(x.now) | {"epochs": [*map(msgspec.structs.asdict, x.epochs)]}
-        for x in reports.values()
-    ]
-    show(options, "\n".join(lines), log=log, promises=promised, partitions=found)
+    return aligned(("PARTITION", "EPOCH", "SEQUENCER", "START", "END", "NODE SET"), rows)
 
 
-def _table(log: LogSpec, reports: Mapping[int, PartitionReport]) -> str:
+def _partition_table(log: LogSpec, reports: Mapping[int, PartitionReport]) -> str:
+    """Format a table with one row for each partition. KEYS is the partition's range of all key hashes."""
     rows = []
     for number, report in reports.items():
-        keys, now = log.partitions[number], report.now
-        share = f"{100 * keys.low / HASHES:.3g}-{100 * keys.high / HASHES:.3g} %"
-        epoch = now.epochs[-1][0] if now.epochs else 0
-        cells = number, share, now.phase, f"n{now.sequencer}", epoch, now.start, now.released
-        rows.append([*map(str, cells), names(now.nodes)])
+        partition = log.partitions[number]
+        status = report.now
+        key_range = f"{100 * partition.low / HASHES:.3g}-{100 * partition.high / HASHES:.3g} %"
+        newest_epoch = status.epochs[-1][0] if status.epochs else 0
+        rows.append(
+            [
+                str(number),
+                key_range,
+                str(status.phase),
+                f"n{status.sequencer}",
+                str(newest_epoch),
+                str(status.start),
+                str(status.released),
+                names(status.nodes),
+            ]
+        )
     return aligned(
         ("PARTITION", "KEYS", "STATE", "SEQUENCER", "EPOCH", "START", "END", "NODE SET"), rows
     )
@@ -224,9 +261,8 @@ def seal(name: str, partitions: Sequence[int], accept_loss: bool, **options: Any
     """Seal the open epochs, and begin new ones. Producers continue."""
     with open_admin(options) as admin:
         reports = admin.seal(name, partitions or None, accept_loss=accept_loss)
-        show(
-            options, _table(admin.log(name), reports), partitions=[x.now for x in reports.values()]
-        )
+        table = _partition_table(admin.log(name), reports)
+        show(options, table, partitions=[report.now for report in reports.values()])
 
 
 @verb("trim", example="raftdeck dlog trim orders --before 1\nraftdeck dlog trim orders --keep 10")
@@ -247,18 +283,22 @@ def trim(
         raise click.UsageError("give either --before or --keep")
     with open_admin(options) as admin:
         log = admin.log(name)
-        ends = {n: x.now.released for n, x in admin.describe(log, partitions or None).items()}
-        for number, end in ends.items():
-            if end < (before or 0):
+        reports = admin.describe(log, partitions or None)
+        targets = {}
+        for number, report in reports.items():
+            end = report.now.released
+            targets[number] = (before or 0) if keep is None else max(0, end - keep)
+            if targets[number] > end:
                 raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
-        wanted = {n: before or 0 if keep is None else max(0, end - keep) for n, end in ends.items()}
-        starts = {number: admin.trim(log, number, offset) for number, offset in wanted.items()}
-    held = [number for number, start in starts.items() if start < wanted[number]]
-    why = ", because a transaction is open there; trim again when it has ended"
-    lines = (
-        f"partition {number} begins at offset {start}{why if number in held else ''}"
-        for number, start in starts.items()
-    )
+        starts = {number: admin.trim(log, number, offset) for number, offset in targets.items()}
+    # Trimming stops at the first record of an open transaction.
+    held = [number for number, start in starts.items() if start < targets[number]]
+    lines = []
+    for number, start in starts.items():
+        line = f"partition {number} begins at offset {start}"
+        if number in held:
+            line += ", because a transaction is open there; trim again when it has ended"
+        lines.append(line)
     show(options, "\n".join(lines), starts=starts, held=held)
 
 
@@ -286,10 +326,11 @@ def compact(name: str, partitions: Sequence[int], **options: Any) -> None:
 @common
 def alter(name: str, **options: Any) -> None:
     """Change what a log keeps, or its nodes. A change of nodes begins a new epoch."""
-    if not (given := _given(options, "nodes", "retain_s", "retain_bytes")):
+    changes = _given(options, "nodes", "retain_s", "retain_bytes")
+    if not changes:
         raise click.UsageError("give --nodes, --retain-s or --retain-bytes")
     with open_admin(options) as admin:
-        log = admin.alter(name, **given)
+        log = admin.alter(name, **changes)
     show(options, f"{name}: {settings_of(log)}", log=log)
 
 
@@ -301,7 +342,8 @@ def split(name: str, partition: int, **options: Any) -> None:
     """End a partition, and give its keys to two new ones."""
     with open_admin(options) as admin:
         log = admin.split(name, partition)
-        show(options, _table(log, admin.describe(name, range(len(log.partitions)))), log=log)
+        reports = admin.describe(name, range(len(log.partitions)))
+        show(options, _partition_table(log, reports), log=log)
 
 
 @verb("merge", example="raftdeck dlog merge orders 1 2")
@@ -313,7 +355,8 @@ def merge(name: str, first: int, second: int, **options: Any) -> None:
     """End two partitions, and give their keys to a new one."""
     with open_admin(options) as admin:
         log = admin.merge(name, first, second)
-        show(options, _table(log, admin.describe(name, range(len(log.partitions)))), log=log)
+        reports = admin.describe(name, range(len(log.partitions)))
+        show(options, _partition_table(log, reports), log=log)
 
 
 @verb("rm", example="raftdeck dlog rm orders")
@@ -339,21 +382,24 @@ def forget(yes: bool, **options: Any) -> None:
     They remain when the catalog was lost or replaced.
     """
     with attach(options["cluster"]) as cluster:
-        lost = sorted(unlisted(cluster.frame()))
-    text = "no running node has records without a log"
+        orphan_ids = sorted(unlisted(cluster.frame()))
     with open_admin(options) as admin:
         try:
             admin.logs()
-            is_damaged = False
+            is_catalog_damaged = False
         except LogError:
-            is_damaged, text = True, "replaced the damaged catalog with an empty one"
-        if lost or is_damaged:
+            is_catalog_damaged = True
+        if orphan_ids or is_catalog_damaged:
             if not yes:
                 confirm_removal("Permanently discard the logs that the catalog has lost?")
-            admin.forget(lost)
-    if lost:
-        text = f"discarded the partitions with the ids {', '.join(map(str, lost))}"
-    show(options, text, partition_ids=lost)
+            admin.forget(orphan_ids)
+    if orphan_ids:
+        text = f"discarded the partitions with the ids {', '.join(map(str, orphan_ids))}"
+    elif is_catalog_damaged:
+        text = "replaced the damaged catalog with an empty one"
+    else:
+        text = "no running node has records without a log"
+    show(options, text, partition_ids=orphan_ids)
 
 
 @verb("schema", example="raftdeck dlog schema orders order.avsc\nraftdeck dlog schema orders")
@@ -371,12 +417,13 @@ def schema(
     """Register an Avro schema, or list the versions. SUBJECT is usually the name of a log."""
     with open_admin(options) as admin:
         if file is None:
-            found = subjects.versions(admin.map, subject)
+            versions = subjects.versions(admin.map, subject)
         else:
             text = read_stream(file, getattr(file, "name", "-"), limit=MIB)
-            found = [subjects.register(admin.map, subject, text, rule)]
-    table = aligned(("ID", "VERSION", "SCHEMA"), [[*map(str, each)] for each in found])
-    show(options, table, versions=[each._asdict() for each in found])
+            versions = [subjects.register(admin.map, subject, text, rule)]
+    rows = [[str(field) for field in version] for version in versions]
+    table = aligned(("ID", "VERSION", "SCHEMA"), rows)
+    show(options, table, versions=[version._asdict() for version in versions])
 
 
 @verb("coordinator", example="raftdeck dlog coordinator")
@@ -388,8 +435,8 @@ def coordinator(**options: Any) -> None:
         note("it runs until Ctrl-C; ask it with: raftdeck dlog ids")
         coordinators.serve(
             admin.map,
-            threading.Event(),
-            lambda n: show(options, f"coordinator {n}", number=n),
+            threading.Event(),  # nobody sets this stop event, so only Ctrl-C ends the coordinator
+            lambda number: show(options, f"coordinator {number}", number=number),
             lambda: hardware_margin_s(admin.endpoints),
         )
 
@@ -408,10 +455,10 @@ def coordinator(**options: Any) -> None:
 def ids(key: str, count: int, **options: Any) -> None:
     """Get unique ids from a coordinator."""
     with open_admin(options) as admin, coordinators.Ids(admin.map) as client:
-        taken = list(client.take(os.fsencode(key), count))
-    number = TWITTER.unpack(taken[0])[1]
-    note(f"from coordinator {number}")
-    show(options, "\n".join(map(str, taken)), ids=taken, coordinator=number)
+        new_ids = list(client.take(os.fsencode(key), count))
+    coordinator_number = TWITTER.unpack(new_ids[0])[1]  # an id is (time, coordinator, sequence)
+    note(f"from coordinator {coordinator_number}")
+    show(options, "\n".join(map(str, new_ids)), ids=new_ids, coordinator=coordinator_number)
 
 
 _LAB: Final = LazyVerb(

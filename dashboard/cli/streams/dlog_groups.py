@@ -21,29 +21,42 @@ def groups(**options: Any) -> None:
     transaction also takes an offset.
     """
     with open_admin(options) as admin:
-        rows = [
-            row for group in admin.session.run(admin.groups.names) for row in _rows(admin, group)
-        ]
+        group_names = admin.session.run(admin.groups.names)
+        rows = [row for group in group_names for row in _rows(admin, group)]
     show(options, _table(rows), groups=rows)
     if not rows:
         note("there is no group; try: raftdeck dlog consume LOG --group NAME")
 
 
 def _rows(admin: Admin, group: str) -> list[dict[str, Any]]:
-    run, rows = admin.session.run, []
-    offsets, members = run(admin.groups.offsets, group), run(admin.groups.members, group)
-    number, generation = run(admin.groups.generation, group)
-    count = len(generation.members if KAFKA in members else members)
-    head = {"group": group, "members": count, "generation": number}
+    """Return one row for each partition in which a consumer group has committed an offset.
+
+    A group that has members but no offsets gets one row without a partition.
+    """
+    commits = admin.session.run(admin.groups.offsets, group)
+    members = admin.session.run(admin.groups.members, group)
+    generation_number, generation = admin.session.run(admin.groups.generation, group)
+    # All Kafka clients of a group appear as the one member KAFKA. Only the generation lists them.
+    member_count = len(generation.members if KAFKA in members else members)
+    group_cells = {"group": group, "members": member_count, "generation": generation_number}
+    rows = []
     for log in admin.logs():
-        own = {n: offsets[x.id].offset for n, x in enumerate(log.partitions) if x.id in offsets}
-        if own:
-            for n, span in admin.offsets(log.name, own).items():
-                rows.append(
-                    head
-                    | {"log": log.name, "partition": n, "offset": own[n], "lag": span.stop - own[n]}
-                )
-    return rows or ([head | dict.fromkeys(("log", "partition", "offset", "lag"))] if count else [])
+        committed = {
+            number: commits[partition.id].offset
+            for number, partition in enumerate(log.partitions)
+            if partition.id in commits
+        }
+        if not committed:
+            continue
+        for number, stored in admin.offsets(log.name, committed).items():
+            offset = committed[number]
+            lag = stored.stop - offset
+            rows.append(
+                group_cells | {"log": log.name, "partition": number, "offset": offset, "lag": lag}
+            )
+    if member_count and not rows:
+        return [group_cells | dict.fromkeys(("log", "partition", "offset", "lag"))]
+    return rows
 
 
 @verb(
@@ -59,20 +72,21 @@ def transactions(**options: Any) -> None:
     An expired transaction is aborted as soon as a consumer reaches it, or else by the supervisor.
     """
     with open_admin(options) as admin:
-        states, now_ms = admin.session.run(admin.transactions.states), time.time_ns() // 1_000_000
+        states = admin.session.run(admin.transactions.states)
+        now_ms = time.time_ns() // 1_000_000
     rows = []
     for state in sorted(states, key=lambda state: state.name):
-        words = {"": "none", "commit": "committed", "abort": "aborted"}[state.outcome]
+        status = {"": "none", "commit": "committed", "abort": "aborted"}[state.outcome]
         left_s = None
         if state.phase == "open":
             left_s = max(0, state.began_ms + state.lifetime_ms - now_ms) / 1000
-            words = "open" if left_s else "expired"
+            status = "open" if left_s else "expired"
         rows.append(
             {
                 "id": state.name,
                 "epoch": state.epoch,
                 "transaction": state.count,
-                "state": words,
+                "state": status,
                 "timeout_s": state.timeout_ms / 1000,
                 "left_s": left_s,
             }
@@ -83,5 +97,8 @@ def transactions(**options: Any) -> None:
 
 
 def _table(rows: list[dict[str, Any]]) -> str:
-    cells = [[UNKNOWN if x is None else str(x) for x in row.values()] for row in rows]
-    return aligned([name.upper() for name in rows[0]], cells) if rows else ""
+    """Format rows as a table whose headings are their keys; an empty string if there are no rows."""
+    if not rows:
+        return ""
+    cells = [[UNKNOWN if value is None else str(value) for value in row.values()] for row in rows]
+    return aligned([name.upper() for name in rows[0]], cells)

@@ -5,7 +5,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, BinaryIO, Final
 
 import click
@@ -41,6 +41,8 @@ from node.dlog.records import RECORD_BYTES_MAX, Record
 from node.system.waiting import readable
 
 _PROGRESS_S: Final = 2.0
+_PROGRESS_RECORDS_MIN: Final = 10_000
+"""`produce` reports its progress only after this many records."""
 
 
 @verb(
@@ -90,66 +92,87 @@ def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options
     """
     if values and source:
         raise click.UsageError("give values or --input, not both")
-    separator, sent = os.fsencode(options["separator"] or ""), 0
+    separator = os.fsencode(options["separator"] or "")
 
     def record_of(line: bytes) -> Record:
-        key, value = line.split(separator, 1) if separator and separator in line else (None, line)
-        return Record(value, key, schema=options["schema"])
+        """Return the record for one line. If the line has the separator, the key is the text before it."""
+        if separator and separator in line:
+            key, value = line.split(separator, 1)
+            return Record(value, key, schema=options["schema"])
+        return Record(line, None, schema=options["schema"])
 
-    pieces = (
-        [[*map(os.fsencode, values)]]
-        if values
-        else _lines(source or sys.stdin.buffer, raw=options["raw"])
-    )
+    line_batches: Iterable[list[bytes]]
+    if values:
+        line_batches = [[os.fsencode(value) for value in values]]
+    else:
+        line_batches = _lines(source or sys.stdin.buffer, raw=options["raw"])
+    batches = ([record_of(line) for line in lines] for lines in line_batches)
     if options["schema"]:
         _check_schema(options)
-    if options["transaction"] is not None:
-        _produce_atomically(name, ([*map(record_of, lines)] for lines in pieces), options)
-        return
-    with (
-        open_admin(options) as admin,
-        Producer(admin.endpoints, _created(admin, name), timeout=admin.timeout) as producer,
-    ):
-        began = told = time.monotonic()
-        try:
-            for lines in pieces:
-                producer.wait_for_room()
-                producer.check()
-                producer.send_many(map(record_of, lines), options["partition"])
-                sent += len(lines)
-                if lines and time.monotonic() > told + _PROGRESS_S and sent > 10_000:
-                    told = time.monotonic()
-                    note(f"{producer.acknowledged:,} records so far")
-            producer.flush()
-        except ClientError as error:
-            more = isinstance(error, IndefiniteError)
+    if options["transaction"] is None:
+        _produce_batches(name, batches, options)
+    else:
+        _produce_atomically(name, batches, options)
+
+
+def _produce_batches(name: str, batches: Iterator[list[Record]], options: Options) -> None:
+    """Append records without a transaction. After an error or Ctrl-C, say how many were written."""
+    sent = 0
+    with open_admin(options) as admin:
+        _create_if_missing(admin, name)
+        with Producer(admin.endpoints, name, timeout=admin.timeout) as producer:
+            started_at = time.monotonic()
+            reported_at = started_at
             try:
+                for records in batches:
+                    producer.wait_for_room()
+                    producer.check()
+                    producer.send_many(records, options["partition"])
+                    sent += len(records)
+                    is_report_due = time.monotonic() > reported_at + _PROGRESS_S
+                    if records and is_report_due and sent > _PROGRESS_RECORDS_MIN:
+                        reported_at = time.monotonic()
+                        note(f"{producer.acknowledged:,} records so far")
                 producer.flush()
-            except ClientError as later:
-                more |= isinstance(later, IndefiniteError)
-            doubt = ", and possibly more" if more else ""
-            error.add_note(f"{producer.acknowledged:,} records were written{doubt}")
-            raise
-        except KeyboardInterrupt:
-            note(f"interrupted: {producer.acknowledged:,} of {sent:,} records were acknowledged")
-            raise
-    seconds = round(time.monotonic() - began, 3)
-    show(
-        options,
-        f"{sent:,} record{('s' if sent != 1 else '')} written to {name} in {seconds:.2f} s",
-        records=sent,
-        seconds=seconds,
-    )
+            except ClientError as error:
+                _add_written_count(error, producer)
+                raise
+            except KeyboardInterrupt:
+                note(
+                    f"interrupted: {producer.acknowledged:,} of {sent:,} records were acknowledged"
+                )
+                raise
+    seconds = round(time.monotonic() - started_at, 3)
+    text = f"{_record_count(sent)} written to {name} in {seconds:.2f} s"
+    show(options, text, records=sent, seconds=seconds)
+
+
+def _add_written_count(error: ClientError, producer: Producer) -> None:
+    """Wait for the records in flight, and add a note to `error` that says how many were written."""
+    may_be_more = isinstance(error, IndefiniteError)
+    try:
+        producer.flush()
+    except ClientError as flush_error:
+        may_be_more = may_be_more or isinstance(flush_error, IndefiniteError)
+    suffix = ", and possibly more" if may_be_more else ""
+    error.add_note(f"{producer.acknowledged:,} records were written{suffix}")
+
+
+def _record_count(count: int) -> str:
+    """Return "1 record" or "N records"."""
+    return "1 record" if count == 1 else f"{count:,} records"
 
 
 def _check_schema(options: Options) -> None:
+    """Fail unless the id of --schema is registered."""
     with open_admin(options) as admin:
         if Registry(admin.map).with_id(options["schema"]) is None:
             advice = "register one with: raftdeck dlog schema SUBJECT FILE"
             raise LogError(f"--schema: no schema has the id {options['schema']}; {advice}")
 
 
-def _produce_atomically(name: str, pieces: Iterator[list[Record]], options: Options) -> None:
+def _produce_atomically(name: str, batches: Iterator[list[Record]], options: Options) -> None:
+    """Append all records in one transaction."""
     sent = 0
     with (
         open_admin(options) as admin,
@@ -157,25 +180,29 @@ def _produce_atomically(name: str, pieces: Iterator[list[Record]], options: Opti
             admin.endpoints, options["transaction"], expire_s=60, timeout=admin.timeout
         ) as producer,
     ):
-        _created(admin, name)
+        _create_if_missing(admin, name)
         with producer.transaction():
-            for records in pieces:
+            for records in batches:
                 producer.send_many(name, records, options["partition"])
                 sent += len(records)
-    show(options, f"{sent:,} record{('s' if sent != 1 else '')} committed to {name}", records=sent)
+    show(options, f"{_record_count(sent)} committed to {name}", records=sent)
 
 
-def _created(admin: Admin, name: str) -> str:
+def _create_if_missing(admin: Admin, name: str) -> None:
+    """Create a log with the default settings, unless it exists."""
     try:
         admin.log(name)
     except NoSuchLogError:
-        with contextlib.suppress(LogExistsError):
-            note(f"created {name}: {copies_in_words(admin.create(name))}")
-    return name
+        with contextlib.suppress(LogExistsError):  # another producer has just created it
+            log = admin.create(name)
+            note(f"created {name}: {copies_in_words(log)}")
 
 
 def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
-    """Yield the records that have come, at least once a second. Report what was not read as text."""
+    """Yield the lines of the input in batches, as they arrive. Tell the user about binary and skipped lines.
+
+    An empty batch comes for each second without input, so that the caller can notice a failed write.
+    """
     splitter = RecordSplitter(source.name, limit=RECORD_BYTES_MAX, raw=raw)
     if source.isatty():
         note("type one record per line; end with Ctrl-D")
@@ -196,14 +223,19 @@ def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
 
 
 def _blocks(source: Any, *, raw: bool) -> Iterator[bytes | None]:
-    """Yield the input as it comes, None for each second without any, and an empty block at its end."""
+    """Yield the input in blocks, as they arrive. UTF-16 and UTF-32 become UTF-8, unless `raw` is set.
+
+    None stands for a second without input, and an empty block for the end.
+    """
     while not readable([source], 1.0):
         yield None
-    # These two names mean that there is a byte order mark. Without one, the input may be binary.
-    if not raw and (encoding := json.detect_encoding(source.peek(4))) in ("utf-16", "utf-32"):
+    # `detect_encoding` returns these two names only for a byte order mark. Without one, the input may be binary.
+    encoding = "" if raw else json.detect_encoding(source.peek(4))
+    if encoding in ("utf-16", "utf-32"):
         note(f"note: the input is read as {encoding.upper()}; --raw keeps the bytes")
         with as_text(source, source.name) as text:
-            yield from map(str.encode, iter(lambda: text.readline(PIECE_BYTES), ""))
+            while line := text.readline(PIECE_BYTES):
+                yield line.encode()
     else:
         while block := source.read1(PIECE_BYTES):
             yield block
@@ -254,90 +286,116 @@ def consume(
     """
     if start not in ("earliest", "latest") and not start.isdecimal():
         raise click.UsageError("--from takes earliest, latest or an offset")
-    if options["group"] is not None and (partitions or start.isdecimal() or options["uncommitted"]):
+    conflicts_with_group = partitions or start.isdecimal() or options["uncommitted"]
+    if options["group"] is not None and conflicts_with_group:
         raise click.UsageError(
             "a group chooses partitions and offsets itself, and reads only committed records"
         )
-    left, code, follow = count or sys.maxsize, Exit.HELD, options["follow"]
+    remaining = count or sys.maxsize
+    exit_code: int = Exit.HELD
     line_of = _terminal_line if sys.stdout.isatty() else _line
     with (
         open_admin(options) as admin,
         _consumer(admin, name, partitions, start, options) as consumer,
     ):
-        while left and not consumer.has_ended:
+        while remaining and not consumer.has_ended:
             try:
                 entries = consumer.poll()
-                lines = [line_of(x, options) + b"\n" for x in entries[:left]]
-                left -= len(lines)
+                lines = [line_of(entry, options) + b"\n" for entry in entries[:remaining]]
+                remaining -= len(lines)
                 if isinstance(consumer, GroupConsumer):
                     _print_and_commit(consumer, entries, lines)
                 else:
                     write_out(b"".join(lines))
             except (GapError, NoQuorumError, RebalancedError) as error:
-                if isinstance(error, NoQuorumError) and not follow:
+                if isinstance(error, NoQuorumError) and not options["follow"]:
                     raise
                 note(str(error))
-                code = Exit.FAILED if isinstance(error, DataLossError) else code
-        if left and not options["uncommitted"]:
+                if isinstance(error, DataLossError):
+                    exit_code = Exit.FAILED
+        if remaining and not options["uncommitted"]:
             _note_hidden(admin, name, partitions)
-    return code
+    return exit_code
 
 
 def _print_and_commit(consumer: GroupConsumer, entries: list[Entry], lines: list[bytes]) -> None:
-    """Print the lines of the first entries, and commit those that the reader has taken."""
+    """Print `lines`, and commit only the entries whose lines the reader of stdout has received.
+
+    `lines` belong to the first of `entries`. There may be fewer lines, because of --count.
+    """
     taken = hand_over(lines)
-    consumer.commit(entries[taken:])
+    unread = entries[taken:]
+    consumer.commit(unread)  # it commits all that was polled, except these
     if taken < len(lines):
         raise reader_left()
 
 
 def _note_hidden(admin: Admin, name: str, partitions: Sequence[int]) -> None:
+    """Explain which records `consume` could not print: trimmed ones, and those behind an open transaction."""
     with contextlib.suppress(ClientError):  # the records are printed already
         for number, report in admin.describe(name, partitions or None).items():
-            if report.now.released and report.now.start == report.now.released:
+            status = report.now
+            if status.released and status.start == status.released:
                 note(
                     f"partition {number}: all records are trimmed; if they are archived, see: raftdeck sql"
                 )
-            if report.now.unstable:
+            if status.unstable:
                 note(
-                    f"partition {number}: {report.now.unstable:,} offsets wait for an open transaction; --uncommitted shows them"
+                    f"partition {number}: {status.unstable:,} offsets wait for an open transaction; --uncommitted shows them"
                 )
 
 
 def _consumer(
     admin: Admin, name: str, partitions: Sequence[int], start: Any, options: Options
 ) -> Consumer | GroupConsumer:
-    shared = {"follow": options["follow"], "timeout": admin.timeout}
+    """Return the consumer that the options of `consume` ask for. `start` is the text of --from."""
+    follow = options["follow"]
     if options["group"] is not None:
-        return GroupConsumer(admin.endpoints, name, options["group"], start=start, **shared)
+        return GroupConsumer(
+            admin.endpoints,
+            name,
+            options["group"],
+            start=start,
+            follow=follow,
+            timeout=admin.timeout,
+        )
     numbers = partitions or range(len(admin.log(name).partitions))
-    where: Start = dict.fromkeys(numbers, int(start)) if start.isdecimal() else start
-    committed = not options["uncommitted"]
+    start_at: Start = dict.fromkeys(numbers, int(start)) if start.isdecimal() else start
     return Consumer(
-        admin.endpoints, name, where, partitions=partitions or None, committed=committed, **shared
+        admin.endpoints,
+        name,
+        start_at,
+        partitions=partitions or None,
+        committed=not options["uncommitted"],
+        follow=follow,
+        timeout=admin.timeout,
     )
 
 
 def _terminal_line(entry: Entry, options: Options) -> bytes:
-    """Return a record in a form that a terminal shows and does not obey."""
+    """Format a record for a terminal: escape its control characters, which the terminal would execute."""
     line = _line(entry, options)
-    shown = printable(line, keep="\n\t").encode()
-    if options["as_json"] and shown != line:  # JSON has its own escapes
+    escaped = printable(line, keep="\n\t").encode()
+    if (
+        options["as_json"] and escaped != line
+    ):  # use JSON's escapes, so that the line stays valid JSON
         return json.dumps(json.loads(line), separators=(",", ":")).encode()
-    return shown
+    return escaped
 
 
 def _line(entry: Entry, options: Options) -> bytes:
+    """Format a record as one line: a JSON document, the columns of --long, or only its value."""
     if options["as_json"]:
         document = msgspec.structs.asdict(entry)
-        document["schema_id"], document["schema"] = entry.schema, SCHEMA
+        document["schema_id"] = entry.schema
+        document["schema"] = SCHEMA  # in all our JSON, "schema" names the format of the document
         for field in ("key", "value"):
             try:
                 document[field] = None if document[field] is None else document[field].decode()
-            except UnicodeDecodeError:
+            except UnicodeDecodeError:  # msgspec encodes bytes as base64
                 document[f"{field}_base64"] = document.pop(field)
         return msgspec.json.encode(document)
     if options["long"]:
-        place = entry.partition, entry.offset, entry.epoch
-        return b"%d\t%d\t%d\t%s\t%s" % (*place, entry.key or b"", entry.value or b"")
+        position = entry.partition, entry.offset, entry.epoch
+        return b"%d\t%d\t%d\t%s\t%s" % (*position, entry.key or b"", entry.value or b"")
     return entry.value or b""

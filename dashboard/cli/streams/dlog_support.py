@@ -2,7 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 import msgspec
@@ -18,6 +18,9 @@ from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
 from node.dlog.catalog import PARTITIONS_MAX, UNLISTED, LogSpec
 from node.dlog.host import names
+
+if TYPE_CHECKING:
+    from cluster.emulator.local import LocalCluster
 
 SCHEMA: Final = "raftdeck.dlog/1"
 Options = Mapping[str, Any]
@@ -35,26 +38,31 @@ partitions_option: Final = click.option(
 
 
 def common(function: Any) -> Any:
-    """Add the options that all verbs have."""
-    return click.option(
+    """Add the options that all verbs have: --timeout, --cluster and --json."""
+    timeout_option = click.option(
         "--timeout",
         type=click.FloatRange(0, min_open=True),
         default=TIMEOUT_S,
         metavar="S",
         help=f"Give up after S seconds without an answer. [{TIMEOUT_S:g}]",
-    )(cluster_option(json_option(function)))
+    )
+    return timeout_option(cluster_option(json_option(function)))
 
 
 @contextlib.contextmanager
 def open_admin(options: Options) -> Iterator[Admin]:
-    """Yield an `Admin`. The errors of all clients become exit codes."""
+    """Connect to the cluster that `options` name, and yield its `Admin`.
+
+    A `ClientError` in the block becomes a `CommandError` with the fitting exit code.
+    """
     cluster = attach(options["cluster"])
     if not cluster.spec.dlog_groups:
         raise CommandError(Exit.USAGE, "this cluster has no groups for logs; start a new one")
-    endpoints, timeout = cluster.endpoints(), options["timeout"]
+    endpoints = cluster.endpoints()
+    timeout = options["timeout"]
     context = click.get_current_context(silent=True)
     if context and context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT:
-        # A new partition needs an election, a seal and several commits.
+        # Slow emulated hardware extends the default: a new partition needs an election, a seal and several commits.
         timeout += 3 * hardware_margin_s(endpoints)
     try:
         with Admin(endpoints, timeout) as admin:
@@ -65,17 +73,27 @@ def open_admin(options: Options) -> Iterator[Admin]:
                     note(f"warning: {UNLISTED}")
                 raise
     except ClientError as error:
-        text = str(error).removesuffix("; see: raftdeck status")
-        is_usage = type(error) is LogError or isinstance(error, QueryError | ReservedLogError)
-        code = Exit.USAGE if is_usage else Exit.FAILED
-        if error.timed_out:
-            code, text = Exit.NO_QUORUM, why_no_quorum(cluster, text)
-        doubt = ["it may have been applied"] if isinstance(error, IndefiniteError) else []
-        raise CommandError(code, ": ".join([*getattr(error, "__notes__", doubt), text])) from None
+        raise _command_error(error, cluster) from None
+
+
+def _command_error(error: ClientError, cluster: LocalCluster) -> CommandError:
+    """Convert a client's error into the message and the exit code of a command."""
+    text = str(error).removesuffix("; see: raftdeck status")
+    if error.timed_out:
+        code = Exit.NO_QUORUM
+        text = why_no_quorum(cluster, text)
+    elif type(error) is LogError or isinstance(error, QueryError | ReservedLogError):
+        code = Exit.USAGE
+    else:
+        code = Exit.FAILED
+    # A note on the error says exactly what was applied, so it replaces the general warning.
+    warning = ["it may have been applied"] if isinstance(error, IndefiniteError) else []
+    notes = getattr(error, "__notes__", warning)
+    return CommandError(code, ": ".join([*notes, text]))
 
 
 def show(options: Options, text: str, **document: object) -> None:
-    """Print a text, or with --json a document."""
+    """Print the result of a command: `text`, or with --json the fields of `document`."""
     if options["as_json"]:
         operation = click.get_current_context().info_name
         print_json({"schema": SCHEMA, "op": operation, **msgspec.to_builtins(document)})
@@ -85,16 +103,25 @@ def show(options: Options, text: str, **document: object) -> None:
 
 def copies_in_words(log: LogSpec) -> str:
     """Say what the N and W of a log mean, for a user who has not chosen them."""
-    how = log.replication
-    return f"each record is stored on up to {how.n} nodes, and acknowledged once {how.w} have it on disk"
+    replication = log.replication
+    return f"each record is stored on up to {replication.n} nodes, and acknowledged once {replication.w} have it on disk"
 
 
 def settings_of(log: LogSpec) -> str:
-    """Describe a log in one line."""
-    how = log.replication
-    words = [f"N={how.n} W={how.w} R={how.r}", f"copysets: {how.copysets}"]
-    words += [f"on {names(log.nodes)}"] if log.nodes else []
-    words += [] if log.sequencer_stores else ["the sequencer stores nothing"]
-    words += [f"keeps {log.retain_s:,} s"] if log.retain_s else []
-    words += [f"keeps {log.retain_bytes:,} bytes"] if log.retain_bytes else []
-    return "; ".join([*words, "compacted"] if log.compact else words)
+    """Describe the replication and the retention of a log in one line."""
+    replication = log.replication
+    phrases = [
+        f"N={replication.n} W={replication.w} R={replication.r}",
+        f"copysets: {replication.copysets}",
+    ]
+    if log.nodes:
+        phrases.append(f"on {names(log.nodes)}")
+    if not log.sequencer_stores:
+        phrases.append("the sequencer stores nothing")
+    if log.retain_s:
+        phrases.append(f"keeps {log.retain_s:,} s")
+    if log.retain_bytes:
+        phrases.append(f"keeps {log.retain_bytes:,} bytes")
+    if log.compact:
+        phrases.append("compacted")
+    return "; ".join(phrases)

@@ -18,30 +18,35 @@ from typing import Final
 from node.system.waiting import WRITABLE, poller
 from wal.common.system.sync import sync
 
-_LOOK_S: Final = 0.001
+_POLL_S: Final = 0.001
 
 
-def write_out(data: bytes) -> None:
-    """Write all to stdout. With PYTHONUNBUFFERED, one write may take only a part."""
-    rest = memoryview(data)
-    while rest:
-        rest = rest[sys.stdout.buffer.write(rest) :]
+def write_out(content: bytes) -> None:
+    """Write all of `content` to stdout. With PYTHONUNBUFFERED, one write may take only a part."""
+    remaining = memoryview(content)
+    while remaining:
+        written = sys.stdout.buffer.write(remaining)
+        remaining = remaining[written:]
     sys.stdout.buffer.flush()
 
 
 def hand_over(records: Sequence[bytes]) -> int:
-    """Print records, and return how many were taken. They are fewer only if the reader has left."""
+    """Print records, and return how many the reader of stdout has received.
+
+    The count is below `len(records)` only if the reader has closed the pipe. A file is synced before its records count.
+    """
     if not records:
         return 0
     try:
         fd = sys.stdout.fileno()
         mode = os.fstat(fd).st_mode
-    except OSError:  # a stream in memory
-        fd, mode = -1, 0
+    except OSError:  # stdout is a stream in memory: neither a pipe nor a file
+        fd = -1
+        mode = 0
     taken = 0
     with contextlib.suppress(BrokenPipeError):
         if stat.S_ISFIFO(mode):
-            with _narrowed(fd):
+            with _shrunk_pipe(fd):
                 for record in records:
                     write_out(record)
                     _await_empty(fd)
@@ -55,35 +60,41 @@ def hand_over(records: Sequence[bytes]) -> int:
 
 
 def reader_left() -> BrokenPipeError:
-    """Return the error with which a command ends quietly."""
+    """Return the error for a pipe that its reader has closed. It ends a command without a message."""
     return BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
 
 
 @contextlib.contextmanager
-def _narrowed(fd: int) -> Iterator[None]:
-    """Shrink a pipe to one buffer where that is possible. Then poll(2) tells when it is empty."""
+def _shrunk_pipe(fd: int) -> Iterator[None]:
+    """Shrink a pipe to one page during the block, if the platform allows it.
+
+    Such a pipe is writable only when it is empty, so poll(2) can wait for that.
+    """
     with contextlib.ExitStack() as undo:
         if sys.platform == "linux" and hasattr(fcntl, "F_GETPIPE_SZ"):
             _await_empty(fd)
-            undo.callback(_resize, fd, fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ))
-            _resize(fd, 1)
+            original_size = fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ)
+            undo.callback(_resize, fd, original_size)
+            _resize(fd, 1)  # the kernel rounds up to one page
         yield
 
 
 def _resize(fd: int, size: int) -> None:
+    """Try to set the capacity of a pipe to `size` bytes."""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):  # the size matters only for speed
             fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, size)
 
 
 def _await_empty(fd: int) -> None:
-    """Return when the reader has taken everything. Raises BrokenPipeError if it leaves earlier."""
+    """Wait until the reader has emptied the pipe. Raises BrokenPipeError if the reader closes the pipe first."""
     pipe = poller()
     pipe.register(fd, WRITABLE)
     while True:
         [(_, events)] = pipe.poll()
-        if not any(fcntl.ioctl(fd, termios.FIONREAD, bytes(4))):
+        unread_bytes = int.from_bytes(fcntl.ioctl(fd, termios.FIONREAD, bytes(4)), sys.byteorder)
+        if unread_bytes == 0:
             return
-        if events & ~WRITABLE:
+        if events & ~WRITABLE:  # any other event is an error or a hang-up
             raise reader_left()
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)

@@ -1,6 +1,7 @@
 """Writes the result of `raftdeck sql` in each format. It imports Arrow only when it runs."""
 
 import shutil
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -18,7 +19,9 @@ TABLE_ROWS_MAX: Final = 1_000
 RAW_CSV: Final = "raw csv"
 """The format `csv` with `--raw`."""
 _FORMULA: Final = r"^(?:\s*[=+@-]|[\t\r])"
+"""Text that a spreadsheet would run."""
 _HARMLESS: Final = r"^(?:[+-][\d.,]+(?:[eE][+-]?\d+)?|-)$"
+"""A signed number, or a lone minus sign."""
 
 
 def write_result(
@@ -29,14 +32,18 @@ def write_result(
     *,
     marks: dict[bytes, bytes] | None = None,
 ) -> None:
-    """Write the result to a binary file, and its warnings to stderr. Parquet gets `marks` as metadata."""
+    """Run a query, and write its result to a binary file in the format `form`. Warnings go to stderr.
+
+    `marks` become the metadata of a Parquet file.
+    """
     warehouse.warnings = []
     try:
         if form in ("table", "chart"):
             _write_table(warehouse, query, form, file)
         else:
             with warehouse.stream(query) as batches:
-                _write_batches(batches, form, _Terminal(file) if file.isatty() else file, marks)
+                output = _Terminal(file) if file.isatty() else file
+                _write_batches(batches, form, output, marks)
         file.flush()
     finally:  # a warning may explain an error, such as the sum of a text column
         for text in warehouse.warnings:
@@ -44,14 +51,14 @@ def write_result(
 
 
 def _write_table(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
+    """Run a query, and write its first `TABLE_ROWS_MAX` rows as a text table or a chart."""
     columns, rows = first_rows(warehouse, query, TABLE_ROWS_MAX)
-    shown, width = rows[:TABLE_ROWS_MAX], shutil.get_terminal_size().columns
-    cell_max = CELL_MAX if file.isatty() and len(columns) > 2 else None
-    lines = (
-        table_lines(columns, shown, cell_max)
-        if form == "table"
-        else chart_lines(columns, shown, width)
-    )
+    shown = rows[:TABLE_ROWS_MAX]
+    if form == "table":
+        cuts_long_cells = file.isatty() and len(columns) > 2
+        lines = table_lines(columns, shown, CELL_MAX if cuts_long_cells else None)
+    else:
+        lines = chart_lines(columns, shown, shutil.get_terminal_size().columns)
     file.write("".join(f"{line}\n" for line in lines).encode())
     file.flush()
     if len(rows) > TABLE_ROWS_MAX:
@@ -59,7 +66,7 @@ def _write_table(warehouse: Warehouse, query: str, form: str, file: Any) -> None
 
 
 class _Terminal:
-    """Shows control characters as codes. Each write has whole rows."""
+    """Wraps a terminal's binary file, and escapes the control characters in what is written."""
 
     closed = False
 
@@ -67,62 +74,100 @@ class _Terminal:
         self._file = file
 
     def write(self, content: bytes) -> None:
+        """Write whole rows. A part of a row could end within a UTF-8 character."""
         self._file.write(printable(bytes(content), keep="\n\t").encode())
 
 
 def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes] | None) -> None:
+    """Write a stream of Arrow batches as JSON lines, Parquet or CSV."""
     import pyarrow as pa
-    import pyarrow.csv
-    import pyarrow.parquet
 
     if form == "json":
         _write_json(batches, file)
         return
-    kind = pyarrow.parquet.ParquetWriter if form == "parquet" else pyarrow.csv.CSVWriter
-    guard, schema = _Guard(), batches.schema.with_metadata(marks) if marks else batches.schema
-    column = guard.column if form == "csv" else _for_csv
     try:
-        if form != "parquet":
-            names = column(pa.array(schema.names)).to_pylist()
-            types = (column(pa.nulls(0, x)).type for x in schema.types)
-            schema = pa.schema(list(zip(names, types, strict=True)))
-        with kind(file, schema) as writer:
-            for batch in batches:
-                writer.write_batch(
-                    batch
-                    if form == "parquet"
-                    else pa.record_batch([*map(column, batch.columns)], schema)
-                )
+        if form == "parquet":
+            _write_parquet(batches, file, marks)
+        elif form == "csv":
+            _write_escaped_csv(batches, file)
+        else:
+            _write_csv(batches, file, _for_csv)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise CommandError(Exit.USAGE, f"this result cannot be {form}: {error}") from None
-    if guard.count:
+
+
+def _write_parquet(batches: Any, file: Any, marks: dict[bytes, bytes] | None) -> None:
+    """Write batches as one Parquet file, with `marks` as its metadata."""
+    import pyarrow.parquet
+
+    schema = batches.schema.with_metadata(marks) if marks else batches.schema
+    with pyarrow.parquet.ParquetWriter(file, schema) as writer:
+        for batch in batches:
+            writer.write_batch(batch)
+
+
+def _write_escaped_csv(batches: Any, file: Any) -> None:
+    """Write batches as CSV that is safe to open in a spreadsheet, and say how many cells were escaped."""
+    escaper = _FormulaEscaper()
+    _write_csv(batches, file, escaper.escape)
+    if escaper.count:
         note(
-            f"cells that a spreadsheet would run as formulas now begin with ': {guard.count:,}; --raw turns that off"
+            f"cells that a spreadsheet would run as formulas now begin with ': {escaper.count:,}; --raw turns that off"
         )
 
 
+def _write_csv(batches: Any, file: Any, convert: Callable[[Any], Any]) -> None:
+    """Write batches as CSV. `convert` prepares each Arrow column, and also the header."""
+    import pyarrow as pa
+    import pyarrow.csv
+
+    names = convert(pa.array(batches.schema.names)).to_pylist()
+    # The writer needs the types first. Converting an empty column shows what each type becomes.
+    types = [convert(pa.nulls(0, column_type)).type for column_type in batches.schema.types]
+    schema = pa.schema(list(zip(names, types, strict=True)))
+    with pyarrow.csv.CSVWriter(file, schema) as writer:
+        for batch in batches:
+            columns = [convert(column) for column in batch.columns]
+            writer.write_batch(pa.record_batch(columns, schema))
+
+
 def _write_json(batches: Any, file: Any) -> None:
+    """Write one JSON object for each row. Warn if NaN or infinity has become null."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
-    names, lost = list(batches.schema.names), 0
-    for at, given in enumerate(batches.schema.names):
-        if given in names[at + 1 :]:
-            while names.count(names[at]) > 1:
-                names[at] += f"_{at + 1}"
-            note(printable(f'warning: two columns are named "{given}"; one is now "{names[at]}"'))
+    names = _unique_names(batches.schema.names)
     encoder = msgspec.json.Encoder(enc_hook=str)
+    non_finite = 0
     for batch in batches:
-        floats = (x.cast(pa.float64()) for x in batch.columns if pa.types.is_floating(x.type))
-        lost += sum(pc.is_finite(x).false_count for x in floats)
+        for column in batch.columns:
+            if pa.types.is_floating(column.type):
+                non_finite += pc.is_finite(column.cast(pa.float64())).false_count
         rows = zip(*map(values_of, batch.columns), strict=True)
-        file.write(encoder.encode_lines([dict(zip(names, x, strict=True)) for x in rows]))
-    if lost:
-        note(f"warning: JSON has no NaN and no infinity; values that are written as null: {lost:,}")
+        file.write(encoder.encode_lines([dict(zip(names, row, strict=True)) for row in rows]))
+    if non_finite:
+        note(
+            f"warning: JSON has no NaN and no infinity; values that are written as null: {non_finite:,}"
+        )
+
+
+def _unique_names(column_names: list[str]) -> list[str]:
+    """Return distinct JSON keys for columns. Of equal names, all but the last get their position as a suffix."""
+    names = list(column_names)
+    for index, original in enumerate(column_names):
+        if original in names[index + 1 :]:
+            while names.count(names[index]) > 1:
+                names[index] += f"_{index + 1}"
+            note(
+                printable(
+                    f'warning: two columns are named "{original}"; one is now "{names[index]}"'
+                )
+            )
+    return names
 
 
 def _for_csv(cells: Any) -> Any:
-    """Return a column that Arrow's CSV writer accepts. What Arrow cannot spell appears as in JSON."""
+    """Convert a column to a type that Arrow's CSV writer accepts. Lists, structs and the like become JSON text."""
     import pyarrow as pa
 
     if pa.types.is_dictionary(cells.type) and pa.types.is_primitive(cells.type.value_type):
@@ -133,31 +178,40 @@ def _for_csv(cells: Any) -> Any:
     try:
         return cells.cast(pa.string())
     except pa.ArrowInvalid:  # bytes that are not UTF-8
-        return pa.array(
-            [x and x.decode(errors="backslashreplace") for x in cells.to_pylist()], pa.string()
-        )
-    except pa.ArrowNotImplementedError:
+        decoded = [
+            None if value is None else value.decode(errors="backslashreplace")
+            for value in cells.to_pylist()
+        ]
+        return pa.array(decoded, pa.string())
+    except pa.ArrowNotImplementedError:  # Arrow cannot cast this type to text
         values = msgspec.to_builtins(values_of(cells), enc_hook=str)
-    texts = [x if x is None or isinstance(x, str) else msgspec.json.encode(x) for x in values]
+    texts = [
+        value if value is None or isinstance(value, str) else msgspec.json.encode(value)
+        for value in values
+    ]
     return pa.array(texts, pa.string())
 
 
-class _Guard:
+class _FormulaEscaper:
     """Puts an apostrophe before text that a spreadsheet would run as a formula, as OWASP advises."""
 
     def __init__(self) -> None:
         self.count = 0
+        """The number of cells that were escaped."""
 
-    def column(self, cells: Any) -> Any:
+    def escape(self, cells: Any) -> Any:
+        """Convert a column for CSV, and escape its cells that look like formulas."""
         import pyarrow as pa
         import pyarrow.compute as pc
 
         if pa.types.is_dictionary(cells.type) and pa.types.is_primitive(cells.type.value_type):
             cells = cells.cast(pa.string())
-        if (cells := _for_csv(cells)).type != pa.string():
+        cells = _for_csv(cells)
+        if cells.type != pa.string():
             return cells
-        is_formula = pc.and_not(
-            *(pc.match_substring_regex(cells, x) for x in (_FORMULA, _HARMLESS))
-        )
+        looks_like_formula = pc.match_substring_regex(cells, _FORMULA)
+        is_harmless = pc.match_substring_regex(cells, _HARMLESS)
+        is_formula = pc.and_not(looks_like_formula, is_harmless)
         self.count += is_formula.true_count
-        return pc.if_else(is_formula, pc.binary_join_element_wise("'", cells, ""), cells)
+        with_apostrophe = pc.binary_join_element_wise("'", cells, "")  # "" is the separator
+        return pc.if_else(is_formula, with_apostrophe, cells)
