@@ -35,27 +35,30 @@ def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
     the default is the part that serves clients. `registry` and `flight` have one URL for the whole cluster.
     """
     running = attach(cluster)
-    if not api and len(served := running.spec.apis or running.spec.services) == 1:
+    spec = running.spec
+    served = spec.apis or spec.services
+    if not api and len(served) == 1:
         api = served[0]
-    if not api and not running.spec.server:
+    if not api and not spec.server:
         raise UsageError(f"name an API; choose from: {', '.join(_NAMES)}")
-    service = next((one for one in SERVICES if one == api.lower()), None)
-    if service and not running.spec.server:
+    service = next((name for name in SERVICES if name == api.lower()), None)
+    if service and not spec.server:
         url = running.service_url(service)
         if as_json:
             print_json({"schema": "raftdeck.endpoints/1", service: url})
         else:
             click.echo(url)
         return
-    known = next((one for one in APIS if one == api.lower()), None)
-    if running.spec.server and known not in running.spec.apis:
-        found = running.server_endpoints(api)
-    elif known is None:
+    known_api = next((name for name in APIS if name == api.lower()), None)
+    if spec.server and known_api not in spec.apis:
+        addresses = running.server_endpoints(api)  # `api` names a port or a part of the recipe
+    elif known_api is None:
         raise UsageError(f"there is no API {api!r}{choices(api, _NAMES)}")
     else:
-        api, found = known, running.api_endpoints(known)
+        api = known_api
+        addresses = running.api_endpoints(known_api)
     if as_json:
-        nodes = {f"n{node}": address for node, address in found.items()}
-        print_json({"schema": "raftdeck.endpoints/1", api or running.spec.server: nodes})
+        by_node = {f"n{node}": address for node, address in addresses.items()}
+        print_json({"schema": "raftdeck.endpoints/1", api or spec.server: by_node})
     else:
-        click.echo(",".join(found.values()))
+        click.echo(",".join(addresses.values()))

@@ -22,13 +22,13 @@ def metrics(cluster: str | None, rules: bool) -> None:
     if rules:
         from importlib.resources import files
 
-        click.echo(
-            (files(f"{PREFIX}cluster.services.metrics") / "alerts.yml").read_bytes(), nl=False
-        )
+        rules_file = files(f"{PREFIX}cluster.services.metrics") / "alerts.yml"
+        click.echo(rules_file.read_bytes(), nl=False)
         return
     from cluster.emulator.spec import require_extra
 
     require_extra("metrics", "prometheus_client")
     from cluster.services.metrics.families import all_points, text_of
 
-    click.echo(text_of(all_points(attach(cluster).frame())), nl=False)
+    frame = attach(cluster).frame()
+    click.echo(text_of(all_points(frame)), nl=False)

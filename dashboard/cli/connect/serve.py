@@ -11,7 +11,7 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option
 from dashboard.cli.common.output import note
 
-_RIGHTS: Final = {
+_HEADING_BY_MODE: Final = {
     "faults": "For you, to cause faults and to see the files of nodes:",
     "read-only": "For viewers, who can only watch:",
 }
@@ -54,8 +54,8 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
 
     require_extra("web", "textual_serve")
     run_dir = find_run_dir(cluster)
-    with LocalCluster(run_dir) as found:
-        users = Guard(run_dir, found.spec.open_to)
+    with LocalCluster(run_dir) as running:
+        user_guard = Guard(run_dir, running.spec.open_to)
     from dashboard.web.server import DeckServer
 
     try:
@@ -65,11 +65,13 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
         raise CommandError(Exit.UNFIT, text) from None
 
     def announce(mode: str, address: str) -> None:
-        note(_RIGHTS[mode])
+        """Print the address of one mode, below a heading that says who should use it."""
+        note(_HEADING_BY_MODE[mode])
         click.echo(address)
 
     note("Open an address in a browser. Ctrl-C ends the server, not the cluster.")
-    server = DeckServer(run_dir, [*_RIGHTS] if allow_faults else ["read-only"], tabs, users)
+    modes = ["faults", "read-only"] if allow_faults else ["read-only"]
+    server = DeckServer(run_dir, modes, tabs, user_guard)
     with listener:
         asyncio.run(server.run(listener, announce))
     raise KeyboardInterrupt  # only a signal ends the server

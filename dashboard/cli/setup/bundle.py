@@ -33,14 +33,18 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
     file = file or Path(time.strftime("raftdeck-bundle-%Y%m%d-%H%M%S.tar.gz"))
     check_output(file, BUNDLE)
     note(f"reading {data_dir}" if data_dir else "there is no cluster; reading only this machine")
-    parts = collect(data_dir, document(examine(data_dir or default_data_dir("deck"))))
-    sizes = [None if part.content is None else len(part.content) for part in parts]
-    rows = [(part.name, size, part.about) for part, size in zip(parts, sizes, strict=True)]
-    cells = [[name, "–" if size is None else f"{size:,}", about] for name, size, about in rows]
+    doctor_findings = examine(data_dir or default_data_dir("deck"))
+    parts = collect(data_dir, document(doctor_findings))
+    listed = []
+    cells = []
+    for part in parts:
+        size = None if part.content is None else len(part.content)
+        listed.append({"name": part.name, "bytes": size, "about": part.about})
+        cells.append([part.name, "–" if size is None else f"{size:,}", part.about])
     table = aligned(["FILE", "BYTES", "WHAT"], cells, frozenset({"BYTES"}))
-    write([Part("contents.txt", "", f"{table}\n".encode()), *parts], file)
+    table_of_contents = Part("contents.txt", "", f"{table}\n".encode())
+    write([table_of_contents, *parts], file)
     if as_json:
-        listed = [{"name": name, "bytes": size, "about": about} for name, size, about in rows]
         print_json({"schema": "raftdeck.bundle/1", "file": str(file), "parts": listed})
     else:
         click.echo(f"{table}\nwrote {file}: {file.stat().st_size / 1e3:,.0f} kB")
@@ -48,18 +52,27 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 
 
 def _data_dir(cluster: str | None) -> Path | None:
-    """Return the directory of the named cluster, or the only running one, or the only one."""
+    """Return the data directory of the cluster to bundle; None if there is no cluster.
+
+    Without a name, choose the only running cluster, or else the only cluster that exists.
+    """
     from cluster.common.files.known import known_clusters
     from cluster.common.files.paths import holder_of_data
     from cluster.emulator.local import names_directory
     from cluster.operate.stored import find_stored
 
-    if cluster is not None:  # its CLUSTER.json may be the damaged part
-        is_directory = names_directory(cluster) and Path(cluster).is_dir()
-        return Path(cluster).absolute() if is_directory else find_stored(cluster).data_dir
+    if cluster is not None:
+        # Take a directory without reading its CLUSTER.json, because that file may be the damaged part.
+        if names_directory(cluster) and Path(cluster).is_dir():
+            return Path(cluster).absolute()
+        return find_stored(cluster).data_dir
     known = known_clusters()
-    found = [(name, path) for name, path in known if holder_of_data(path)] or known
-    if len(found) > 1:
-        names = ", ".join(name for name, _ in found)
+    running = [(name, data_dir) for name, data_dir in known if holder_of_data(data_dir)]
+    candidates = running or known
+    if not candidates:
+        return None
+    if len(candidates) > 1:
+        names = ", ".join(name for name, _ in candidates)
         raise CommandError(Exit.USAGE, f"there are several clusters: {names}; add --cluster NAME")
-    return found[0][1] if found else None
+    _, data_dir = candidates[0]
+    return data_dir

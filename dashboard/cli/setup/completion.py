@@ -19,8 +19,9 @@ def completion(context: click.Context, /, shell: str) -> None:
 
     It completes verbs, options, clusters, scenarios and nodes.
     """
-    kind = get_completion_class(shell)
-    assert kind is not None
-    script = kind(context.find_root().command, {}, "raftdeck", "_RAFTDECK_COMPLETE").source()
-    # click's script for fish cuts an offer at its first comma, and "n1,n2" has one.
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    root_command = context.find_root().command
+    script = completion_class(root_command, {}, "raftdeck", "_RAFTDECK_COMPLETE").source()
+    # click's script for fish cuts a completion at its first comma, and "n1,n2" has one.
     click.echo(script.replace('string split ","', 'string split --max 1 ","'))

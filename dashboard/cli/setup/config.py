@@ -2,7 +2,7 @@
 
 import os
 from dataclasses import fields
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -14,6 +14,16 @@ from dashboard.cli.common.options import all_of, json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.running import State
 from dashboard.cli.common.settings import SETTINGS, setting_option
+
+
+class _Row(NamedTuple):
+    """One setting, as `config show` prints it."""
+
+    name: str
+    value: object
+    """None if the default applies."""
+    default: str
+    source: str
 
 
 @verb_group("config", example="raftdeck config show")
@@ -29,7 +39,7 @@ def path(state: State) -> None:
 
 
 @verb("show", example="raftdeck config show\nRAFTDECK_NODES=5 raftdeck config show --json")
-@all_of(*(setting_option(each.name) for each in SETTINGS))
+@all_of(*(setting_option(setting.name) for setting in SETTINGS))
 @click.option(
     "-c",
     "where",
@@ -44,33 +54,53 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
     With a cluster, the values stored in its data directory replace the defaults. A flag, a variable or the settings file
     wins over them, as in `raftdeck up`. For the knobs of a running cluster, use `raftdeck tune`.
     """
-    from cluster.emulator.knobs.hardware import with_hardware
-
     if where is not None:
+        # -c stands for --cluster, and for --data or --name. A flag that the user has given wins.
         for name in ("cluster", "data" if os.sep in where else "name"):
             if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
                 values[name] = where
                 ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
     given = {name: value for name, value in values.items() if value is not None}
-    resolved = with_hardware(given) if given.get("hardware") else {}
-    chosen = where or given.get("cluster") or given.get("data") or given.get("name")
-    stored = _stored(chosen) if chosen else {}
-    rows = []
-    for setting in SETTINGS:
-        value = values[setting.name]
-        source = "default" if value is None else _source(ctx, setting.name, setting.variable)
-        if (found := resolved.get(setting.name)) and found != value:
-            origin = f"hardware ({given['hardware']})"
-            value, source = found, origin if value is None else f"{source} over {origin}"
-        if value is None and setting.name in stored:
-            value, source = stored[setting.name], "stored"
-        rows.append((setting.name.replace("_", "-"), value, setting.default, source))
+    cluster = where or given.get("cluster") or given.get("data") or given.get("name")
+    rows = _rows(ctx, given, cluster)
     if as_json:
-        settings = {n: {"value": v, "default": d, "source": s} for n, v, d, s in rows}
+        settings = {
+            row.name: {"value": row.value, "default": row.default, "source": row.source}
+            for row in rows
+        }
         print_json({"schema": "raftdeck.config/1", "settings": settings})
         return
-    table = [[n, d if v is None else _text(v), s] for n, v, d, s in rows]
+    table = [
+        [row.name, row.default if row.value is None else _format_value(row.value), row.source]
+        for row in rows
+    ]
     click.echo(aligned(["SETTING", "VALUE", "FROM"], table))
+
+
+def _rows(ctx: click.Context, given: dict[str, Any], cluster: str | None) -> list[_Row]:
+    """Find the value and the source of every setting.
+
+    `given` has the values from flags, variables and the settings file. The hardware profile completes them, and
+    the stored settings of `cluster` fill in the rest.
+    """
+    from cluster.emulator.knobs.hardware import with_hardware
+
+    with_profile = with_hardware(given) if given.get("hardware") else {}
+    stored = _stored(cluster) if cluster else {}
+    rows = []
+    for setting in SETTINGS:
+        value = given.get(setting.name)
+        source = "default" if value is None else _source(ctx, setting.name, setting.variable)
+        profile_value = with_profile.get(setting.name)
+        if profile_value and profile_value != value:
+            profile = f"hardware ({given['hardware']})"
+            source = profile if value is None else f"{source} over {profile}"
+            value = profile_value
+        if value is None and setting.name in stored:
+            value = stored[setting.name]
+            source = "stored"
+        rows.append(_Row(setting.name.replace("_", "-"), value, setting.default, source))
+    return rows
 
 
 def _stored(cluster: str) -> dict[str, object]:
@@ -79,29 +109,39 @@ def _stored(cluster: str) -> dict[str, object]:
     from cluster.emulator.spec import load_spec
     from wal.policy import text_of_policy
 
-    if not (place := data_dir_named(cluster)) or not (spec := load_spec(place)):
+    data_dir = data_dir_named(cluster)
+    spec = load_spec(data_dir) if data_dir else None
+    if spec is None:
         note(f"no cluster {cluster!r} exists; a new one would get these settings")
         return {}
-    found = {x.name: getattr(part, x.name) for part in (spec.wal, spec) for x in fields(part)}
-    return found | {
-        "data": str(place),
+    wal_settings = {field.name: getattr(spec.wal, field.name) for field in fields(spec.wal)}
+    cluster_settings = {field.name: getattr(spec, field.name) for field in fields(spec)}
+    return {
+        **wal_settings,
+        **cluster_settings,
+        "data": str(data_dir),
         "nodes": len(spec.node_ids),
         "wal": text_of_policy(spec.wal),
     }
 
 
-def _text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value) or "none"
+def _format_value(value: object) -> str:
+    """Format a value as a user would write it in the settings file. Empty text is "none"."""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return str(value) or "none"
 
 
 def _source(ctx: click.Context, name: str, variable: str) -> str:
+    """Say where the value of a setting comes from: a flag, the environment `variable`, or the settings file."""
     source = ctx.get_parameter_source(name)
     if source is ParameterSource.COMMANDLINE:
         return "flag"
     if source is ParameterSource.ENVIRONMENT:
         return f"environment ({variable})"
     state = ctx.find_object(State)
-    return f"file ({(state.config if state else None) or config_path()})"
+    settings_file = state.config if state and state.config else config_path()
+    return f"file ({settings_file})"
 
 
 config.add_command(path)

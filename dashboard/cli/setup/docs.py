@@ -34,22 +34,23 @@ _WIDTH_MAX: Final = 120
 _HITS_MAX: Final = 10
 
 
-def _directory() -> Path:
+def _manual_dir() -> Path:
+    """Return the directory of the manual. Raises `CommandError` if the installation lacks it."""
     if not (_MANUAL / _INDEX).is_file():
         raise CommandError(Exit.UNFIT, f"the manual is not in {_MANUAL}; install raftdeck again")
     return _MANUAL
 
 
-def _name(path: str) -> str:
-    """The index of a folder has the folder's name."""
+def _page_name(path: str) -> str:
+    """Return the name of the page at a relative path. The README of a folder has the folder's name."""
     return path.removesuffix(".md").removesuffix("/README")
 
 
 def _pages() -> dict[str, Path]:
     """Return the pages, examples and pictures by their names, such as "how-to/run"."""
-    directory = _directory()
+    directory = _manual_dir()
     pages = {
-        _name(path.relative_to(directory).as_posix()): path
+        _page_name(path.relative_to(directory).as_posix()): path
         for path in sorted(directory.rglob("*"))
         if path.suffix in _TEXTS + _PICTURES
     }
@@ -58,7 +59,7 @@ def _pages() -> dict[str, Path]:
 
 
 class _NoPageError(CommandError):
-    """No page has a name."""
+    """The manual has no page with the requested name."""
 
     def __init__(self, page: str, advice: str, *, was_searched: bool = False) -> None:
         search = ", and a search finds nothing" if was_searched else ""
@@ -66,39 +67,48 @@ class _NoPageError(CommandError):
         self.advice = advice
 
 
-def _find(page: str) -> Path:
+def _find_page(page: str) -> Path:
     """Return the file for a name, for a path in a help text, or for the target of a link."""
     pages = _pages()
-    wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
-    short = wanted if Path(wanted).suffix else Path(wanted).name  # a page's folder does not matter
-    wanted = _PREFERRED.get(short.lower(), wanted)
-    found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
-    found = found or [name for name in pages if name.startswith(f"{wanted}/")]
-    if len(found) == 1:
-        return pages[found[0]]
-    if found:
-        raise CommandError(Exit.USAGE, f"{page!r} is ambiguous; choose from: {', '.join(found)}")
-    close = difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages})
-    advice = f"did you mean: {' or '.join(close)}" if close else "for the index, run: raftdeck docs"
+    path = page.partition("#")[0].strip("./").removeprefix("docs/")
+    wanted = _page_name(path)
+    # The folder of a page does not matter for `_PREFERRED`, but that of an example file does.
+    short_name = wanted if Path(wanted).suffix else Path(wanted).name
+    wanted = _PREFERRED.get(short_name.lower(), wanted)
+    matches = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
+    if not matches:  # the name may be that of a folder without a README
+        matches = [name for name in pages if name.startswith(f"{wanted}/")]
+    if len(matches) == 1:
+        return pages[matches[0]]
+    if matches:
+        raise CommandError(Exit.USAGE, f"{page!r} is ambiguous; choose from: {', '.join(matches)}")
+    similar = difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages})
+    advice = (
+        f"did you mean: {' or '.join(similar)}" if similar else "for the index, run: raftdeck docs"
+    )
     raise _NoPageError(page, advice)
 
 
 def _search(words: Sequence[str]) -> str:
-    """List the pages that have all words; nothing if there are none."""
+    """Return a listing of the best pages that contain all `words`; an empty string if there are none."""
     from dashboard.cli.setup.manual_search import lines_of, search
 
-    hits, width = search(words, _pages()), shutil.get_terminal_size().columns
+    hits = search(words, _pages())
     if not hits:
         return ""
-    lines = [lines_of(hit, width) for hit in hits[:_HITS_MAX]]
-    count = (
-        f"{len(lines)} of {len(hits)} pages with these words. " if len(hits) > len(lines) else ""
-    )
-    return "\n".join([*lines, f"{count}To read one: raftdeck docs {hits[0].page}"])
+    width = shutil.get_terminal_size().columns
+    entries = [lines_of(hit, width) for hit in hits[:_HITS_MAX]]
+    footer = f"To read one: raftdeck docs {hits[0].page}"
+    if len(hits) > len(entries):
+        footer = f"{len(entries)} of {len(hits)} pages with these words. {footer}"
+    return "\n".join([*entries, footer])
 
 
-def _text(file: Path) -> str:
-    """A pipe gets the file unchanged, so that an example can be saved."""
+def _render(file: Path) -> str:
+    """Return the text of a file. Markdown is laid out for a terminal.
+
+    A pipe gets the file unchanged, so that the user can save an example.
+    """
     if file.suffix in _PICTURES:
         raise CommandError(Exit.USAGE, f"{file.name} is a picture; open this file: {file}")
     text = file.read_text("utf-8").removesuffix("\n")
@@ -109,16 +119,20 @@ def _text(file: Path) -> str:
     pages = _pages()
 
     def name_of(target: str) -> str:
-        path = os.path.relpath(file.parent / target, _directory())
-        name = _name(path.lstrip("./"))
-        return f"{name} in the source" if path.startswith("..") and name not in pages else name
+        """Return the name under which `raftdeck docs` shows the target of a link."""
+        path = os.path.relpath(file.parent / target, _manual_dir())
+        name = _page_name(path.lstrip("./"))
+        is_outside_manual = path.startswith("..") and name not in pages
+        return f"{name} in the source" if is_outside_manual else name
 
-    return laid_out(text, name_of, min(shutil.get_terminal_size().columns, _WIDTH_MAX))
+    width = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
+    return laid_out(text, name_of, width)
 
 
-def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+def _complete(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
+    """Return the page names, with and without their folder, that the shell offers for `prefix`."""
     names = {spelling for name in _pages() for spelling in (name, Path(name).name)}
-    return sorted(name for name in names if name.startswith(begun))
+    return sorted(name for name in names if name.startswith(prefix))
 
 
 @verb(
@@ -137,14 +151,15 @@ def docs(words: tuple[str, ...], path: bool) -> None:
     """
     page = " ".join(words).strip()
     if path:
-        click.echo(_find(page) if page else _directory())
+        click.echo(_find_page(page) if page else _manual_dir())
         return
     try:
-        click.echo_via_pager(_text(_find(page or _INDEX)))
+        click.echo_via_pager(_render(_find_page(page or _INDEX)))
     except _NoPageError as error:
         # A mistyped `raftdeck docs FILE > FILE` must fail, and not save a list of pages.
         if page.endswith(_TEXTS + _PICTURES):
             raise
-        if not (found := _search(page.split())):
+        listing = _search(page.split())
+        if not listing:
             raise _NoPageError(page, error.advice, was_searched=True) from None
-        click.echo(found)
+        click.echo(listing)

@@ -23,16 +23,15 @@ def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
 
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")
     findings = examine(data_dir)
-    answer = document(findings)
+    report = document(findings)
     if as_json:
-        print_json(answer)
+        print_json(report)
     else:
-        click.echo(
-            aligned(["CHECK", "", "FOUND"], [[f.name, f.verdict, f.found] for f in findings])
-        )
+        rows = [[finding.name, finding.verdict, finding.found] for finding in findings]
+        click.echo(aligned(["CHECK", "", "FOUND"], rows))
         for finding in findings:
             if finding.remedy:
                 note(f"{finding.name}: {finding.remedy}")
-    if not answer["fit"]:
+    if not report["fit"]:
         note("this machine cannot run clusters: raftdeck up would fail")
         ctx.exit(int(Exit.UNFIT))
