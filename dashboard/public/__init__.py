@@ -14,13 +14,14 @@ __version__: str
 
 
 def _load(name: str) -> object:
+    """Import and return an exported name at its first use. This is the module's `__getattr__`."""
     from ._exports import HOMES
 
     if name == "__version__":
         return import_module("importlib.metadata").version("raftdeck")
     if name == "__all__":
         # Without `Warehouse`, because `import *` must work without the extra `analytics`.
-        return [name for name in HOMES if name != "Warehouse"]
+        return [export for export in HOMES if export != "Warehouse"]
     if name not in HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from wal.common.installation import PREFIX
@@ -30,7 +31,8 @@ def _load(name: str) -> object:
 
         require("analytics", "datafusion", install=False)
     module, attribute = HOMES[name]
-    return globals().setdefault(name, getattr(import_module(PREFIX + module), attribute))
+    value = getattr(import_module(PREFIX + module), attribute)
+    return globals().setdefault(name, value)  # later uses find the global, and skip this function
 
 
 if TYPE_CHECKING:  # with a `__getattr__`, a type checker would accept every name

@@ -9,17 +9,18 @@ _START_OBJECTS = 200_000
 """More objects than the imports of a verb create."""
 
 
-def _collect_later() -> None:
-    """Keep the garbage collector out of the imports and the exit, where it takes a quarter of a short command.
+def _delay_garbage_collection() -> None:
+    """Avoid garbage collections during the imports and at the exit, which take a quarter of a short command's time.
 
-    From its first collection on, it runs as usual.
+    A high threshold delays the first collection. That collection restores the usual thresholds.
     """
-    usual = gc.get_threshold()
+    usual_thresholds = gc.get_threshold()
 
     def resume(*_: object) -> None:
+        """Restore the usual thresholds, once, when the first collection starts."""
         gc.callbacks.remove(resume)
-        if gc.get_threshold()[0] == _START_OBJECTS:  # else a verb has chosen its own
-            gc.set_threshold(*usual)
+        if gc.get_threshold()[0] == _START_OBJECTS:  # otherwise a command has set its own threshold
+            gc.set_threshold(*usual_thresholds)
 
     gc.set_threshold(_START_OBJECTS)
     gc.callbacks.append(resume)
@@ -28,7 +29,7 @@ def _collect_later() -> None:
 
 def main() -> int:
     """Run `raftdeck`."""
-    _collect_later()
+    _delay_garbage_collection()
     from dashboard.cli.main import main as run
 
     return run()

@@ -40,6 +40,7 @@ _TIMEOUT: Final = pytest.StashKey[object]()
 _PROPERTY: Final = "raftdeck"
 """A test has it for each of its runs. Properties reach the main process of xdist, and JUnit XML."""
 _RUNS_SHOWN: Final = 20
+_DISK_KEYWORDS: Final = ("sync_ms", "disk", "hardware")
 
 
 @dataclass(slots=True)
@@ -62,7 +63,7 @@ class _PlainImports:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """See `importlib.abc.MetaPathFinder`."""
+        """Find a module of raftdeck with Python's standard finder. Return None to leave other modules to pytest."""
         is_ours = name.startswith(f"{__package__}.")
         return PathFinder.find_spec(name, path, target) if is_ours else None
 
@@ -70,11 +71,13 @@ class _PlainImports:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Turn off the rewriting of our assertions, before a `conftest.py` imports raftdeck."""
-    sys.meta_path.insert(0, finder := _PlainImports())
+    finder = _PlainImports()
+    sys.meta_path.insert(0, finder)
 
     @early_config.add_cleanup
     def remove() -> None:
-        sys.meta_path[:] = [x for x in sys.meta_path if x is not finder]
+        """Remove our finder when pytest ends."""
+        sys.meta_path[:] = [other for other in sys.meta_path if other is not finder]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -99,7 +102,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: object) -> None:
-    """Keep the settings, so that each run of `explore` can have the whole time."""
+    """Store the settings of pytest-timeout, so that each run of `explore` can restart the timer."""
     item.stash[_TIMEOUT] = settings
 
 
@@ -108,12 +111,12 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Repeat a test that has used `explore`, and explain its failure."""
     __tracebackhide__ = True
     if _TEST in item.stash and item.stash[_TEST].is_repeated:
-        return (yield)
+        return (yield)  # `Repeater` has called this hook for a later run
     _LOGGED[item.nodeid] = []
     try:
         error = None
         try:
-            with _guarding_replay(item):
+            with _hang_guard_for_first_run(item):
                 yield
         except BaseException as raised:
             if not _is_explored(item):
@@ -132,8 +135,11 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         _LOGGED[report.nodeid].append(report)
 
 
-def _guarding_replay(item: pytest.Item) -> contextlib.AbstractContextManager[None]:
-    """With --raftdeck-fault, already the first run has a fault, which can make it hang."""
+def _hang_guard_for_first_run(item: pytest.Item) -> contextlib.AbstractContextManager[None]:
+    """Return a context that fails the first run of a test if it hangs.
+
+    Only --raftdeck-fault injects a fault into the first run. Without it, the context does nothing.
+    """
     if _TEST not in item.stash or not item.stash[_TEST].exploration.has_fault:
         return contextlib.nullcontext()
     from ._repeats import failing_if_hung
@@ -142,10 +148,12 @@ def _guarding_replay(item: pytest.Item) -> contextlib.AbstractContextManager[Non
 
 
 def _is_explored(item: pytest.Item) -> bool:
+    """Tell whether a test has used `explore`."""
     return _TEST in item.stash and item.stash[_TEST].exploration.has_begun
 
 
 def _repeat(item: pytest.Item, error: BaseException | None) -> None:
+    """Do the remaining runs of a test that uses `explore`. `error` is what its first run has raised, if anything."""
     __tracebackhide__ = True
     from ._repeats import Repeater
 
@@ -165,7 +173,8 @@ def _repeat(item: pytest.Item, error: BaseException | None) -> None:
 def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[None]:
     """After the last run of `explore`, write its report."""
     __tracebackhide__ = True
-    if _TEST not in item.stash or nextitem is item.parent:
+    is_between_runs = nextitem is item.parent  # only `Repeater` passes the parent
+    if _TEST not in item.stash or is_between_runs:
         return (yield)
     test = item.stash[_TEST]
     try:
@@ -181,6 +190,10 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[No
 
 
 def _fail_in_teardown(exploration: Exploration, error: BaseException) -> None:
+    """Update the verdict of an exploration after its last teardown has raised `error`.
+
+    A failure fails an exploration that had passed. Any other error, such as an interrupt, puts the verdict in doubt.
+    """
     from cluster.testing.fixture import cause_of
 
     from ._repeats import explanation_of, is_failure
@@ -193,13 +206,15 @@ def _fail_in_teardown(exploration: Exploration, error: BaseException) -> None:
 
 
 def _conclude(item: pytest.Item, test: _Test) -> None:
+    """Write the report of a test's exploration, and cache the fault that failed it for the next pytest session."""
     from cluster.testing.chaos.evidence.record import REPORT
     from cluster.testing.chaos.report.result import in_brief
 
     exploration = test.exploration
     if not test.is_over:
         exploration.doubt("the exploration did not end")
-    if exploration.suspect and (cache := getattr(item.config, "cache", None)):
+    cache = getattr(item.config, "cache", None)  # the cache plugin may be turned off
+    if exploration.suspect and cache:
         cache.set(_suspect_key(item), exploration.suspect)
     if result := exploration.conclude():
         text = f"{in_brief(result)}\n  report: {result.directory / REPORT}"
@@ -207,7 +222,10 @@ def _conclude(item: pytest.Item, test: _Test) -> None:
 
 
 def _suspect_key(item: pytest.Item) -> str:
-    """Each test has its own file in the cache, because the workers of xdist write at the same time."""
+    """Return the key in pytest's cache for the fault that has failed a test.
+
+    Each test has its own key, and so its own file, because the workers of xdist write at the same time.
+    """
     return f"{_SUSPECTS}/{zlib.crc32(item.nodeid.encode(errors='replace')):08x}"
 
 
@@ -226,13 +244,12 @@ def pytest_runtest_makereport(
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     if isinstance(error, UnsupportedFaultError):
-        report, (path, line, _) = outcome.get_result(), item.reportinfo()
-        report.outcome, report.longrepr = (
-            "skipped",
-            (str(path), (line or 0) + 1, f"Skipped: {error}"),
-        )
+        path, line_index, _ = item.reportinfo()
+        report = outcome.get_result()
+        report.outcome = "skipped"
+        report.longrepr = (str(path), (line_index or 0) + 1, f"Skipped: {error}")
         note_skip(_DECKS[item])
-        call.excinfo = None  # so that it is noted as no failure, and --pdb does not stop
+        call.excinfo = None  # otherwise the error would count as a failure, and --pdb would stop
 
 
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:
@@ -242,6 +259,7 @@ def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> No
 
 
 def _note_failure(item: object, error: BaseException) -> None:
+    """Record an error in the reports of a test's open clusters, if the test uses the fixture `raftdeck`."""
     if item in _DECKS:
         from cluster.testing.fixture import note_failure
 
@@ -249,7 +267,7 @@ def _note_failure(item: object, error: BaseException) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Say what each run has exercised, because a dot does not show whether a test could have failed."""
+    """Print what each run has exercised, because pytest's dot does not show whether a test could have failed."""
     runs = [
         f"{report.nodeid}: {text}"
         for reports in terminalreporter.stats.values()
@@ -258,7 +276,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         for name, text in report.user_properties
         if name == _PROPERTY
     ]
-    if runs[_RUNS_SHOWN + 1 :] and terminalreporter.config.getoption("verbose") <= 0:
+    is_verbose = terminalreporter.config.getoption("verbose") > 0
+    if len(runs) > _RUNS_SHOWN + 1 and not is_verbose:  # hiding one line would save nothing
         runs[_RUNS_SHOWN:] = [f"and {len(runs) - _RUNS_SHOWN:,} more runs; -v shows all"]
     if runs:
         terminalreporter.section("raftdeck")
@@ -274,40 +293,62 @@ def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         yield pool
 
 
-def _names_disk(code: CodeType | None) -> bool:
-    """Tell whether a test uses `cluster.disk`, or a knob that slows the disk down.
+def _mentions_disk(code: CodeType | None) -> bool:
+    """Tell whether the code of a test mentions `cluster.disk`, or a keyword argument that slows the disk down.
 
-    A tracer cannot join a real server that runs, and would slow down every test that does not need it. A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
+    Disk faults on a real server need a tracer, which must start with the server and slows it down. So only such
+    tests get the tracer. This check misses a disk fault in a helper function. That fault is then refused, with the
+    advice to pass `power_loss=True`.
     """
     if code is None:
         return False
-    inner = (one for one in code.co_consts if isinstance(one, CodeType))
-    keywords = (word for one in code.co_consts if isinstance(one, tuple) for word in one)
-    return (
-        "disk" in code.co_names
-        or any(x in ("sync_ms", "disk", "hardware") for x in keywords)
-        or any(map(_names_disk, inner))
-    )
+    if "disk" in code.co_names:
+        return True
+    for constant in code.co_consts:
+        # The compiler stores the keyword names of a call as a tuple, and a nested function as a code object.
+        if isinstance(constant, tuple) and any(keyword in constant for keyword in _DISK_KEYWORDS):
+            return True
+        if isinstance(constant, CodeType) and _mentions_disk(constant):
+            return True
+    return False
 
 
 def _new_test(item: pytest.Item) -> _Test:
+    """Create the state that all runs of a test share: its seed and its exploration."""
     from cluster.testing.explore.exploration import Exploration, schedule_for
 
     def tell(text: str) -> None:
-        """Only stderr reaches the terminal from a worker of xdist."""
+        """Print the progress of the exploration. Only stderr reaches the terminal from a worker of xdist."""
         sys.stderr.write(f"\n{item.name[:45]}: {text} ")
         sys.stderr.flush()
 
-    seed, only = (item.config.getoption(f"--raftdeck-{name}") for name in ("seed", "fault"))
-    seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
+    seed = item.config.getoption("--raftdeck-seed")
+    if seed is None:
+        seed = random.SystemRandom().randrange(1_000_000)
     cache = getattr(item.config, "cache", None)
     schedule = schedule_for(
-        only,
+        item.config.getoption("--raftdeck-fault"),
         keeps_going=item.config.getoption("--raftdeck-keep-going"),
         suspect=str(cache.get(_suspect_key(item), "")) if cache else "",
         stops_at_failure=item.config.getoption("usepdb", False),
     )
     return _Test(seed, Exploration(schedule, tell, "--raftdeck-fault"))
+
+
+def _code_of(item: pytest.Item) -> CodeType | None:
+    """Return the code of a test's function, without its decorators; None for a test that has none, such as a doctest."""
+    function = getattr(item, "function", None)
+    return getattr(inspect.unwrap(function), "__code__", None) if function else None
+
+
+def _repeat_command(request: pytest.FixtureRequest, seed: int) -> str:
+    """Return the shell command that runs this test again with the same seed."""
+    path = os.path.relpath(request.path, request.config.invocation_params.dir)
+    _, _, test_name = request.node.nodeid.partition("::")
+    words = ["pytest", f"{path}::{test_name}", "--raftdeck-seed", str(seed)]
+    if request.config.getoption("--raftdeck-real"):
+        words.append("--raftdeck-real")
+    return shlex.join(words)
 
 
 @pytest.fixture
@@ -323,25 +364,26 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
 
     if _TEST not in request.node.stash:
         request.node.stash[_TEST] = _new_test(request.node)
-    seed, exploration = request.node.stash[_TEST].seed, request.node.stash[_TEST].exploration
-    out = request.config.getoption("--raftdeck-out")
-    directory = request.config.invocation_params.dir / (out or tmp_path)
-    pool, failures = request.getfixturevalue("_raftdeck_pool"), request.session.testsfailed
-    deck = _DECKS[request.node] = Deck(directory, request.node.name, seed, pool=pool)
+    seed = request.node.stash[_TEST].seed
+    exploration = request.node.stash[_TEST].exploration
+    working_dir = request.config.invocation_params.dir
+    directory = working_dir / (request.config.getoption("--raftdeck-out") or tmp_path)
+    pool = request.getfixturevalue("_raftdeck_pool")
+    failures_before = request.session.testsfailed
+    deck = Deck(directory, request.node.name, seed, pool=pool)
+    _DECKS[request.node] = deck
     deck.real = request.config.getoption("--raftdeck-real")
-    test = inspect.unwrap(getattr(request.node, "function", print))
-    deck.watches_disks = _names_disk(getattr(test, "__code__", None))
-    path = os.path.relpath(request.path, request.config.invocation_params.dir)
-    words = ["pytest", f"{path}::{request.node.nodeid.partition('::')[2]}"]
-    words += ["--raftdeck-seed", str(seed), *(["--raftdeck-real"] if deck.real else [])]
-    serve_pytest(deck, request.config.invocation_params.dir, shlex.join(words), exploration)
+    deck.watches_disks = _mentions_disk(_code_of(request.node))
+    repeat_command = _repeat_command(request, seed)
+    serve_pytest(deck, working_dir, repeat_command, exploration)
     yield deck
     del _DECKS[request.node]
-    results = [] if exploration.has_begun else deck.results  # it has one result for all runs
+    # An exploration has one result for all its runs, which `_conclude` reports.
+    results = [] if exploration.has_begun else deck.results
     request.node.user_properties += [(_PROPERTY, in_brief(result)) for result in results]
-    if request.session.testsfailed > failures:
-        pool.close()
+    if request.session.testsfailed > failures_before:
+        pool.close()  # the next test must not inherit the cluster of a failed test
         for result in results:
             if cluster_has_passed(result):  # otherwise an error has named the report
                 sys.stderr.write(f"raftdeck: seed {seed}, report: {result.directory / REPORT}\n")
-                sys.stderr.write(f"raftdeck: repeat: {shlex.join(words)}\n")
+                sys.stderr.write(f"raftdeck: repeat: {repeat_command}\n")

@@ -29,23 +29,29 @@ class _Failure(NamedTuple):
 
 
 def is_failure(error: BaseException) -> bool:
-    """Tell whether an error fails a run. Any other, such as a skip or the verdict unknown, ends the exploration."""
-    is_unknown = getattr(getattr(error, "result", None), "verdict", "") == "unknown"
+    """Tell whether an error counts as a failed run.
+
+    Other errors, such as a skip or the verdict "unknown", end the whole exploration.
+    """
+    result = getattr(error, "result", None)  # a `VerdictError` has one
+    is_unknown = getattr(result, "verdict", "") == "unknown"
     return isinstance(error, Exception | pytest.fail.Exception) and not is_unknown
 
 
 def explanation_of(exploration: Exploration) -> str:
-    """Return the note for the error of an exploration that has failed."""
+    """Explain why an exploration has failed, and how to repeat the failure. The text becomes a note of the test's error."""
     results = exploration.results()
-    finding, failed = results.finding(), results.failures()[0]
+    finding = results.finding()
+    first_failure = results.failures()[0]
     lines = [f"raftdeck: {finding.reason}", *finding.lines]
-    if failed.fails_under_fault and not any(line.endswith(failed.repeat) for line in lines):
-        lines.append(f"repeat: {failed.repeat}")
+    has_repeat_command = any(line.endswith(first_failure.repeat) for line in lines)
+    if first_failure.fails_under_fault and not has_repeat_command:
+        lines.append(f"repeat: {first_failure.repeat}")
     return "\n  ".join(lines)
 
 
 class Repeater:
-    """Runs one test again and again."""
+    """Runs one pytest test repeatedly, once for each fault that its exploration tries."""
 
     def __init__(
         self,
@@ -54,65 +60,77 @@ class Repeater:
         reports: list[pytest.TestReport],
         note_failure: Callable[[BaseException], None],
     ) -> None:
-        """`reports` collects those that the test logs while it runs. `note_failure` tells its open clusters."""
-        self._item, self._exploration = item, exploration
-        self._reports, self._note_failure = reports, note_failure
+        """Prepare to repeat the pytest test `item`.
+
+        The plugin appends to `reports` what the test logs during a run, such as the reports of subtests.
+        `note_failure` records an error in the reports of the test's open clusters.
+        """
+        self._item = item
+        self._exploration = exploration
+        self._reports = reports
+        self._note_failure = note_failure
         self._failures: dict[int, _Failure] = {}
         """By the number of the run."""
-        self._run = 0
+        self._run_number = 0
         self.has_verdict = False
 
     def explore(self, error: BaseException | None, timeout: object) -> None:
-        """Continue after the first run, which has raised `error`. Raise unless the verdict is pass.
+        """Do the remaining runs of the test, and raise unless the verdict is pass.
 
-        `timeout` has the settings of pytest-timeout.
+        `error` is what the first run has raised, if anything. `timeout` has the settings of pytest-timeout.
         """
         __tracebackhide__ = True
         exploration = self._exploration
         if exploration.is_open and error is None:
             raise UsageError("the block of explore must end within the test, not in a fixture")
-        self._take(error)
+        self._record_outcome(error)
         try:
             while exploration.has_next():
                 self._restart_timer(timeout)
                 if not self._tear_down():
                     break
                 self._advance()
-                self._take(self._call())
+                self._record_outcome(self._run_test())
         finally:
-            gc.unfreeze()
+            gc.unfreeze()  # `_advance` has frozen pytest's objects
         self.has_verdict = True
         self._raise_verdict()
 
     def _restart_timer(self, timeout: object) -> None:
-        if timeout is not None:  # it applies to each run
+        """Restart the timer of pytest-timeout, so that each run gets the whole time limit."""
+        if timeout is not None:
             self._item.ihook.pytest_timeout_cancel_timer(item=self._item)
             self._item.ihook.pytest_timeout_set_timer(item=self._item, settings=timeout)
 
     def _tear_down(self) -> bool:
-        """End the fixtures of the present run. Tell whether the next one is still due."""
+        """Tear down the fixtures of the current run. Return whether another run should follow."""
         __tracebackhide__ = True
-        item, stashed = self._item, dict(self._item.stash._storage)
-        if failure := self._failures.get(self._run):
+        item = self._item
+        saved_stash = dict(item.stash._storage)
+        if failure := self._failures.get(self._run_number):
             self._note_failure(failure.error)
         try:
             with failing_if_hung(self._exploration):
                 item.ihook.pytest_runtest_teardown(item=item, nextitem=item.parent)
         except BaseException as error:
-            item.stash._storage.update(stashed)  # plugins need it for pytest's own teardown
-            self._fail(error)
+            # pytest may tear the test down once more, and plugins then expect their entries in the stash.
+            item.stash._storage.update(saved_stash)
+            self._record_failure(error)
             return self._exploration.has_next()
         return True
 
     def _advance(self) -> None:
+        """Move on to the next run, and discard the output and the garbage of the previous run."""
         self._exploration.advance()
         self._item._report_sections.clear()
-        gc.collect()  # a client that is still connected would cost a new cluster
-        if not self._run:
+        # Close the clients that the test has dropped. With a client still connected, the cluster cannot be reused.
+        gc.collect()
+        if self._run_number == 0:
             gc.freeze()  # later collections need not visit all of pytest again
-        self._run += 1
+        self._run_number += 1
 
-    def _call(self) -> BaseException | None:
+    def _run_test(self) -> BaseException | None:
+        """Set up the fixtures and call the test function. Return the error that this raises, if any."""
         __tracebackhide__ = True
         try:
             with failing_if_hung(self._exploration):
@@ -122,19 +140,25 @@ class Repeater:
             return error
         return None
 
-    def _take(self, raised: BaseException | None) -> None:
-        """Note how the call of the present run has ended."""
+    def _record_outcome(self, raised: BaseException | None) -> None:
+        """Record a failure if the current run has raised an error, or if a plugin or a subtest has reported one."""
         __tracebackhide__ = True
         if raised is not None and not is_failure(raised):
             raise raised
-        errors = [x for x in (raised, self._kept_error(), self._logged_error()) if x is not None]
-        for other in errors[1:]:
-            errors[0].add_note(f"also: {other}")
-        if errors:
-            self._fail(errors[0])
+        candidates = (raised, self._deferred_error(), self._logged_error())
+        errors = [error for error in candidates if error is not None]
+        if not errors:
+            return
+        first, *others = errors
+        for other in others:
+            first.add_note(f"also: {other}")
+        self._record_failure(first)
 
-    def _kept_error(self) -> BaseException | None:
-        """Return the failure that `unittest` or a plugin such as pytest-check has kept for the test's report."""
+    def _deferred_error(self) -> BaseException | None:
+        """Return a failure that `unittest` or a plugin such as pytest-check has stored instead of raising it.
+
+        They reveal it only when pytest builds the test's report, so this builds a report for an empty call.
+        """
         call = pytest.CallInfo.from_call(lambda: None, "call")
         report = self._item.ihook.pytest_runtest_makereport(item=self._item, call=call)
         if call.excinfo is not None:
@@ -143,28 +167,35 @@ class Repeater:
         return _error_of(report) if _has_failed(report) and not is_unexpected_pass else None
 
     def _logged_error(self) -> BaseException | None:
-        """Return the first failure that was reported during the call, as that of a subtest is."""
+        """Return the first failure among the reports that this run has logged, such as those of subtests."""
         failed = [report for report in self._reports if _has_failed(report)]
         self._reports.clear()
         return _error_of(failed[0]) if failed else None
 
-    def _fail(self, error: BaseException) -> None:
+    def _record_failure(self, error: BaseException) -> None:
+        """Record that the current run has failed with `error`. Raise an error that is no failure, such as a skip."""
         __tracebackhide__ = True
         if not is_failure(error):
             raise error
-        self._failures.setdefault(self._run, _Failure(error, list(self._item._report_sections)))
+        captured_output = list(self._item._report_sections)
+        self._failures.setdefault(self._run_number, _Failure(error, captured_output))
         self._exploration.abandon_block(error)
         self._exploration.fail(cause_of(error))
 
     def _raise_verdict(self) -> None:
+        """Raise the error of the first failed run, or fail the test if the verdict is unknown. Return if it is pass."""
         __tracebackhide__ = True
         results = self._exploration.results()
         if failures := results.failures():
-            number = next(x for x, one in enumerate(results.attempts) if one is failures[0])
-            error, self._item._report_sections[:] = self._failures[number]
+            run_number = next(
+                number for number, attempt in enumerate(results.attempts) if attempt is failures[0]
+            )
+            error, captured_output = self._failures[run_number]
+            self._item._report_sections[:] = captured_output  # pytest shows the output of that run
             error.add_note(explanation_of(self._exploration))
             raise error
-        if (finding := results.finding()).verdict is not Verdict.PASS:
+        finding = results.finding()
+        if finding.verdict is not Verdict.PASS:
             lines = [
                 f"raftdeck: the verdict of explore is unknown: {finding.reason}",
                 *finding.lines,
@@ -173,53 +204,64 @@ class Repeater:
 
 
 def _has_failed(report: pytest.TestReport) -> bool:
-    """Under the mark xfail, a failure is reported as a skip."""
+    """Tell whether a report is a failure. Under the mark xfail, pytest reports a failure as a skip."""
     return report.failed or (report.skipped and hasattr(report, "wasxfail"))
 
 
 def _error_of(report: pytest.TestReport) -> AssertionError:
+    """Return an error that has the message of a failed report."""
     crash = getattr(report.longrepr, "reprcrash", None)
     text = report.longreprtext if crash is None else f"line {crash.lineno}: {crash.message}"
     return AssertionError(text or "a check has failed")
 
 
 def _set_up(item: Any) -> None:
+    """Set up the fixtures of a test for another run, as pytest does for a new test. Raise what the setup raises."""
     __tracebackhide__ = True
-    if inspect.ismethod(item.obj):  # as each test, each run gets a new instance of its class
+    if inspect.ismethod(item.obj):  # a test method gets a new instance of its class for each run
         vars(item).pop("_instance", None)
         item.obj = None
     item._initrequest()
     call = pytest.CallInfo.from_call(lambda: item.ihook.pytest_runtest_setup(item=item), "setup")
-    item.ihook.pytest_runtest_makereport(item=item, call=call)  # `tmp_path` needs it for its end
+    # The teardown of `tmp_path` expects that a report of the setup was made.
+    item.ihook.pytest_runtest_makereport(item=item, call=call)
     if call.excinfo is not None:
         raise call.excinfo.value
 
 
 @contextlib.contextmanager
 def failing_if_hung(exploration: Exploration) -> Iterator[None]:
-    """Interrupt a run that hangs, again and again. SIGALRM belongs to pytest-timeout."""
+    """Fail the test if the block takes longer than the exploration's `hang_s`.
+
+    A thread sends SIGUSR2, because pytest-timeout uses SIGALRM. It repeats the signal, because the test may catch
+    the error or hang again in its cleanup.
+    """
     seconds = exploration.hang_s
     if seconds is None or threading.current_thread() is not threading.main_thread():
         yield
         return
-    is_over, main = threading.Event(), threading.get_ident()
+    is_over = threading.Event()
+    main_thread_id = threading.get_ident()
 
     def fail(*_: object) -> None:
+        """Handle the signal: raise the failure in the test's thread."""
         __tracebackhide__ = True
         if exploration.has_begun and not is_over.is_set():
             pytest.fail(f"the test hangs: it has not ended within {seconds:.0f} s")
 
     def watch() -> None:
+        """Signal the test's thread after the time limit, and then repeatedly until the block ends."""
         pause_s = seconds
         while not is_over.wait(pause_s):
-            signal.pthread_kill(main, signal.SIGUSR2)
+            signal.pthread_kill(main_thread_id, signal.SIGUSR2)
             pause_s = seconds / 3
 
-    handler = signal.signal(signal.SIGUSR2, fail)
-    (thread := threading.Thread(target=watch, name="raftdeck-hangs", daemon=True)).start()
+    previous_handler = signal.signal(signal.SIGUSR2, fail)
+    thread = threading.Thread(target=watch, name="raftdeck-hangs", daemon=True)
+    thread.start()
     try:
         yield
     finally:
         is_over.set()
         thread.join()
-        signal.signal(signal.SIGUSR2, handler)
+        signal.signal(signal.SIGUSR2, previous_handler)
