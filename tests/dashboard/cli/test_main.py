@@ -328,6 +328,17 @@ def test_a_wrong_command_line_is_a_usage_error(call, arguments, words):
     assert "Traceback" not in err
 
 
+def test_zstd_on_a_python_without_it_is_refused_before_the_start(call, tmp_path, monkeypatch):
+    from wal import compression
+
+    compression._functions.cache_clear()
+    monkeypatch.setitem(sys.modules, "compression.zstd", None)
+    code, out, err = call("up", "--compression", "zstd", "--data", tmp_path / "data")
+    assert (code, out) == (4, "")
+    assert "this Python was built without it" in err
+    assert not (tmp_path / "data").exists()
+
+
 def test_a_codec_whose_package_is_missing_names_the_extra(call, tmp_path, monkeypatch):
     from wal import compression
 
