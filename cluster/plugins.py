@@ -11,7 +11,7 @@ WORKLOAD: Final = f"{_TESTING}.kinds.program.load"
 
 KINDS: Final = {
     "built_in": f"{__package__}.emulator.built_in",
-    **{name: f"{_TESTING}.kinds.{name}" for name in ("program", "server", "packets")},
+    **{name: f"{__package__}.kinds.{name}" for name in ("program", "server", "packets")},
 }
 """The kinds of node that come with raftdeck."""
 BUILT_IN_PROFILE: Final = f"{_TESTING}.kinds.built_in.profile:PROFILE"

@@ -13,7 +13,7 @@ class NodeExit(IntEnum):
     HOST_LOST = 69
     """No process returns this. The supervisor uses it if a host of Ray does not answer."""
     GUEST_FAILED = 70
-    """The user's program has ended or cannot go on (`cluster.external.maelstrom.host`)."""
+    """The user's program has ended or cannot go on (`cluster.kinds.program.host`)."""
     CALL_REFUSED = 71
     """A watched server or program has ended after a system call that the tracer refuses, or an error of its adapter."""
     DECLARED_EXIT = 72

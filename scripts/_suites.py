@@ -74,23 +74,23 @@ CAMPAIGNS = {
         cluster/services/backup/backup_logs cluster/services/backup/backup_unsynced cluster/services/backup/lost_catalog""",
     "walk": "cluster/walk/walk",
     "servers": """cluster/testing/chaos/command/command_runs cluster/services/comparison/kafka/kafka_comparison
-        cluster/testing/kinds/server/host/real_bypasses cluster/testing/kinds/server/real_disks
-        cluster/testing/kinds/server/real_etcd_nodes cluster/testing/kinds/server/real_kafka_nodes
+        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
+        cluster/kinds/server/real_etcd_nodes cluster/kinds/server/real_kafka_nodes
         cluster/testing/kinds/server/real_stale_reads cluster/testing/kinds/server/scenarios_on_servers""",
     "pages": "repo/pages repo/run_page repo/site repo/typed_examples",
     "seeds": "cluster/testing/sim/new_seeds cluster/external/tracer/model",
     "guests": """cluster/testing/kinds/program/ cluster/testing/sim/adapter_errors cluster/testing/sim/adapters cluster/testing/sim/current_directory
         cluster/testing/sim/wasi dashboard/course/own_raft dashboard/course/snapshot_stage
-        dashboard/screen/guest_dashboard cluster/external/maelstrom/host""",
+        dashboard/screen/guest_dashboard cluster/kinds/program/host""",
     "programs": """cluster/services/sql/s3 cluster/testing/crash/ cluster/testing/kinds/built_in/shared_cluster cluster/services/etcd/auth/
         cluster/services/etcd/kubernetes cluster/services/etcd/patroni cluster/services/kafka/programs
         cluster/services/kafka/lost_records cluster/external/tracer/targeted_fault cluster/external/tracer/real_programs repo/mistakes""",
     "clients": "cluster/services/clients/same_verdicts cluster/testing/sim/library_stories cluster/testing/sim/wasi repo/run_page",
-    "server-scenarios": """cluster/bench/bench_proxy cluster/services/comparison/ cluster/testing/kinds/packets/
-        cluster/testing/kinds/server/declared_examples cluster/testing/kinds/server/declared_faults
-        cluster/testing/kinds/server/host/real_bypasses cluster/testing/kinds/server/real_disks
-        cluster/testing/kinds/server/real_kafka_login cluster/testing/kinds/server/scenarios_on_servers
-        cluster/testing/kinds/server/starts cluster/testing/kinds/server/systems_over_etcd cluster/external/switch/obstacles
+    "server-scenarios": """cluster/bench/bench_proxy cluster/services/comparison/ cluster/kinds/packets/
+        cluster/kinds/server/declared_examples cluster/kinds/server/declared_faults
+        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
+        cluster/kinds/server/real_kafka_login cluster/testing/kinds/server/scenarios_on_servers
+        cluster/kinds/server/starts cluster/kinds/server/systems_over_etcd cluster/external/switch/obstacles
         repo/mistakes""",
     "findings": "cluster/testing/crash/well_known repo/findings",
     "verdicts": "cluster/testing/kinds/server/clients/real_verdicts planted/correct_programs repo/findings",

@@ -39,7 +39,7 @@ print("\\n".join(sorted(found)))
 
 _README_COMMAND = re.compile(r"^\$ ((?:raftdeck (?!dash)|pytest ).*)", re.M)
 """The dashboard needs a terminal, and the README's other commands need a checkout."""
-_TOY = _setup.ROOT / "tests/cluster/testing/kinds/toy/raftdeck_kind_toy.py"
+_TOY = _setup.ROOT / "tests/cluster/kinds/toy/raftdeck_kind_toy.py"
 _WITH_TOY = """
 import cluster, dashboard, node, wal
 from pathlib import Path

@@ -31,7 +31,7 @@ from cluster.client.etcd import Gateway
 from cluster.common.files.endpoints import Published
 from cluster.emulator.local import LocalCluster, end_cluster_of
 from cluster.emulator.spec import require_extra
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.kinds.server.layout import read_layout
 from node.limits import MIB
 
 NODES: Final = 3

@@ -36,7 +36,7 @@ from cluster.bench.start import NODES, await_put, scratch
 from cluster.common.exits import CommandError, Exit
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.environment import module_environment
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.kinds.server.layout import read_layout
 from node.limits import MIB
 
 GROWTH: Final = 10

@@ -26,6 +26,7 @@ from cluster.emulator.local import LocalCluster, set_explorer
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.tracer.outcomes import Model
+from cluster.kinds.server.clients.program import ClientArgument, with_client
 from cluster.testing.chaos.evidence.record import REPORT, Evidence, new_directory
 from cluster.testing.chaos.plan.planning import plan_test
 from cluster.testing.chaos.plan.programs import Program, bin_of, in_mirror
@@ -51,7 +52,6 @@ from cluster.testing.crash.plan import (
 from cluster.testing.crash.run import run_crash_test
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import Borrowed, ClusterPool, can_share
-from cluster.testing.kinds.server.clients.program import ClientArgument, with_client
 from cluster.testing.kinds.server.settings import take_server
 from node.config import OWNER
 from node.hardware.notation import texts_of

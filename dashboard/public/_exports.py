@@ -31,7 +31,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
     "testing": [
         ("cluster.testing.fixture", "Deck"),
         ("cluster.emulator.explored_block", "ExploredBlock"),
-        ("cluster.testing.kinds.server.clients.program", "ClientProgram"),
+        ("cluster.kinds.server.clients.program", "ClientProgram"),
         ("cluster.testing.fixture", "crash_test"),
         (
             "cluster.testing.chaos.workloads.own.interface",
@@ -155,7 +155,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.common.exits", "CommandError UsageError UnsupportedFaultError WaitTimeoutError"),
         ("cluster.common.exits", "OperationFailedError InconclusiveError NoClusterError"),
         ("cluster.common.exits", "UnavailableError UnfitEnvironmentError MissingExtraError"),
-        ("cluster.testing.kinds.server.find", "MissingServerError"),
+        ("cluster.kinds.server.find", "MissingServerError"),
         ("cluster.common.exits", "Exit"),
         ("cluster.emulator.kind.parts", "Part"),
         ("cluster.testing.fixture", "VerdictError"),

@@ -143,8 +143,8 @@ from cluster.testing.check.recorder import HistoryRecorder
 from cluster.testing.fixture import Deck
 from cluster.testing.fixture import VerdictError
 from cluster.testing.fixture import crash_test
-from cluster.testing.kinds.server.clients.program import ClientProgram
-from cluster.testing.kinds.server.find import MissingServerError
+from cluster.kinds.server.clients.program import ClientProgram
+from cluster.kinds.server.find import MissingServerError
 from node.config import Timers
 from node.dlog.catalog import LogSpec
 from node.dlog.catalog import Partition

@@ -18,6 +18,8 @@ IN_THE_USERS_PROCESS = (
     " cluster/testing/chaos/scenario/*.py cluster/testing/chaos/plan/*.py cluster/testing/chaos/play/*.py cluster/testing/chaos/evidence/*.py"
     " cluster/testing/chaos/judge/*.py cluster/testing/chaos/report/*.py cluster/testing/fixture.py cluster/testing/crash/*.py"
     " cluster/testing/kinds/server/clients/*.py cluster/testing/chaos/workloads/own/*.py cluster/emulator/knobs/*.py"
+    " cluster/kinds/program/find.py cluster/kinds/program/services.py cluster/kinds/program/wasm.py"
+    " cluster/kinds/server/*.py cluster/kinds/server/clients/*.py"
     " cluster/testing/check/**/*.py cluster/client/*.py cluster/client/dlog/**/*.py cluster/emulator/local.py"
     " cluster/emulator/supervisor/control.py cluster/emulator/supervisor/sweep_client.py cluster/emulator/supervisor/launch.py cluster/common/*.py node/system/*.py wal/**/*.py"
 )

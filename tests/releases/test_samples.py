@@ -14,10 +14,10 @@ from cluster.emulator.recording.reader import Recording, list_recordings
 from cluster.emulator.recording.schema import RunHeader
 from cluster.emulator.recording.writer import Recorder, delete_recordings
 from cluster.emulator.spec import load_spec
+from cluster.kinds.server.changes import Change, read_changes
 from cluster.services.backup.archive import Backup
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.check.formats.detect import read_history
-from cluster.testing.kinds.server.changes import Change, read_changes
 from cluster.testing.search.report import as_document
 from cluster.testing.search.state import read_state
 from dashboard.cli.main import main

@@ -9,8 +9,8 @@ from tests.support.paths import ROOT
 BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
 OWN_NODES_ONLY = {
-    "cluster": "bench/ client/dlog/ services/ external/maelstrom/ external/tracer/",
-    "cluster/testing": "sim/ kinds/built_in/demo/ kinds/built_in/hosted_logs.py kinds/server/host/",
+    "cluster": "bench/ client/dlog/ services/ kinds/program/host.py kinds/server/host/ external/maelstrom/ external/tracer/",
+    "cluster/testing": "sim/ kinds/built_in/demo/ kinds/built_in/hosted_logs.py",
     "cluster/emulator/supervisor": "hosts/ inject/api_faults.py members.py children/gateways.py",
     "cluster/emulator/status": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/",

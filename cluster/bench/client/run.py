@@ -18,13 +18,13 @@ from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, median
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server.clients.program import with_client
 from cluster.testing.chaos.evidence.record import new_directory
 from cluster.testing.chaos.plan.planning import plan_test
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.runner import run_plan
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.check.finding import Verdict
-from cluster.testing.kinds.server.clients.program import with_client
 from node.config import EVERYBODY
 
 OPERATIONS_PER_S_GOAL: Final = 2_000

@@ -12,7 +12,7 @@ from cluster.bench.peers.side import started_s
 from cluster.bench.peers.speed import EtcdSide, compared_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.kinds.server.layout import read_layout
 from node.config import EVERYBODY
 
 

@@ -23,9 +23,9 @@ from cluster.common.files.endpoints import HOST
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status import dlog, kafka
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.testing.kinds.server.find import find_server
-from cluster.testing.kinds.server.layout import read_layout
-from cluster.testing.kinds.server.recipe import RECIPES
+from cluster.kinds.server.find import find_server
+from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.recipe import RECIPES
 from node.config import FAILOVER_MS_MIN
 from node.limits import KIB
 

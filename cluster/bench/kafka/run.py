@@ -33,7 +33,7 @@ from cluster.common.exits import CommandError, Exit
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import require_extra
 from cluster.emulator.status import dlog as view
-from cluster.testing.kinds.server.find import find_server
+from cluster.kinds.server.find import find_server
 from node.limits import KIB
 from wal.common.installation import PREFIX
 

@@ -17,8 +17,8 @@ from cluster.client.etcd import TIMEOUT_S, Connections
 from cluster.client.types import ClientError
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.testing.kinds.server.layout import read_layout
-from cluster.testing.kinds.server.recipe import RECIPES
+from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.recipe import RECIPES
 
 STATUS: Final = "/v3/maintenance/status"
 

@@ -16,7 +16,7 @@ docs/reference/formats.md shows the data directory. It also has these internal f
     timeline  timeline.stamp                   with --kafka: detect a restore (`cluster.common.files.timeline`)
     message-counts                             with --bin: see `cluster.external.maelstrom.counts`
     ports.json                                 with --server: {"1": {"client": [PROXY OR LISTENER, SERVER], …}, …}
-    changes.json                               what declared faults have changed (`cluster.testing.kinds.server.changes`)
+    changes.json                               what declared faults have changed (`cluster.kinds.server.changes`)
     HOST_NAMES                                 empty; with --network packets: the nodes have host names of their own
     started/nI                                 empty; with a recipe's [[start]]: the node has been ready once
     nI/SET_UP                                  with --server: the recipe's setup has succeeded
@@ -91,7 +91,7 @@ LOCK_FILE: Final = "supervisor.lock"
 DOWN_FILE: Final = "down"
 """In the run directory: why the supervisor gets SIGTERM. A signal cannot say that, and a request would need an answer."""
 LAYOUT_FILE: Final = "ports.json"
-"""Only a cluster of real servers has it (`cluster.testing.kinds.server.layout`)."""
+"""Only a cluster of real servers has it (`cluster.kinds.server.layout`)."""
 DEMO_RUN_DIR: Final = "demo-run"
 """In the data directory of a demo: its evidence and its report."""
 SPEC_FILE: Final = "CLUSTER.json"

@@ -11,7 +11,7 @@ Under `cut`, the listener still accepts a connection, and resets it at once. The
 then nobody could count it as the proof of the fault. A cut of one direction lets connections live until bytes come
 in that direction. So under a cut of replies, the server applies a request, and its client sees a reset.
 
-The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the same listener. Other nodes call there too,
+The proxy of a real server (`cluster.kinds.server.host.proxy`) uses the same listener. Other nodes call there too,
 so the proxy chooses the `Shaper` of each queue itself.
 """
 

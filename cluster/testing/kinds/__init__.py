@@ -1,1 +1,1 @@
-"""The kinds of node. Each folder is one kind, and `cluster.emulator.kind` has their interface."""
+"""The test profile of each kind of node: its transport, checkers, inspector and scenarios."""

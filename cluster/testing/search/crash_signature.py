@@ -5,9 +5,9 @@ from typing import Final
 
 from cluster.common.names import NUMBERED
 from cluster.common.text.plain import printable
+from cluster.kinds.server.starting import STARTED, is_of_server
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.check.finding import Finding, Topic
-from cluster.testing.kinds.server.starting import STARTED, is_of_server
 from node.console import shortened
 
 _FATAL: Final = re.compile(r"(?i)panic|fatal|ftl|exception|error")

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from cluster.common.names import NUMBERED
 from cluster.emulator.status.expectation import Expectation
+from cluster.kinds.server.recipe import LogCut
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S
 from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.expectations import Expect, parse_expectation
 from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Step
-from cluster.testing.kinds.server.recipe import LogCut
 from cluster.testing.search.ingredients import (
     ACTION,
     ALL,

@@ -21,9 +21,9 @@ from typing import Final
 from cluster.common.exits import UsageError
 from cluster.common.files.output_files import RewrittenOutput
 from cluster.common.files.output_kinds import JUNIT
+from cluster.kinds.server.clients.program import client_of
 from cluster.testing.chaos.evidence.record import new_directory
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.kinds.server.clients.program import client_of
 from cluster.testing.search import report
 from cluster.testing.search.campaign import Campaign
 from cluster.testing.search.ingredients import AT_POINTS

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from cluster.common.exits import CommandError, UsageError
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.tracer.support import refusal as watcher_refusal
+from cluster.kinds.server.clients.program import client_of
+from cluster.kinds.server.recipe import LogCut, Search, Setting, words_of
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.plan.planning import plan_test, prepared
 from cluster.testing.chaos.plan.request import TestRequest
@@ -19,8 +21,6 @@ from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.chaos.scenario.traffic import unused_keys
 from cluster.testing.chaos.workloads import BUILT_IN_WORKLOADS
 from cluster.testing.kinds.server.clients.calls import CALLS, workloads_of
-from cluster.testing.kinds.server.clients.program import client_of
-from cluster.testing.kinds.server.recipe import LogCut, Search, Setting, words_of
 from cluster.testing.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, SETTING
 from cluster.testing.search.points import SIGHTINGS
 from cluster.testing.search.state import Setup

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 import click
 
 from cluster.common.exits import UsageError
+from cluster.common.scenario_terms import NEMESES, SECONDS_MAX, LatencyDist
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.testing.chaos.plan.request import Overrides
-from cluster.testing.chaos.scenario.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
+from cluster.testing.chaos.scenario.kinds import GuestKind
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import NODE_ARGUMENTS

@@ -53,7 +53,7 @@ def take_client(
             flag = "--client-option" if assignments else "--client-python"
             raise UsageError(f"{flag} is for your own client; name it with --client")
         return server
-    from cluster.testing.kinds.server.clients.program import (
+    from cluster.kinds.server.clients.program import (
         ClientProgram,
         option_value,
         with_client,
@@ -70,8 +70,8 @@ def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeP
     """
     if settings["client"] is None:
         return take_client(settings, server)
+    from cluster.kinds.server.clients.program import client_of
     from cluster.testing.kinds.server.clients.ledgers import workload_of_load
-    from cluster.testing.kinds.server.clients.program import client_of
 
     if settings["workload_rate"]:
         raise UsageError(

@@ -54,7 +54,7 @@ def take_server(given: dict[str, Any]) -> NodeProgram | None:
 
 def check_nodes(program: NodeProgram, nodes: int | None) -> None:
     """Raise `UsageError` if `-n` contradicts the parts of a recipe."""
-    from cluster.testing.kinds.server.find import check_size
+    from cluster.kinds.server.find import check_size
 
     if nodes and program.server:
         check_size(program.server, nodes)

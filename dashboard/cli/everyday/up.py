@@ -381,7 +381,7 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
     """Return each node's address for each API. A recipe without an API has the names of its ports instead."""
     spec = cluster.spec
     if spec.server and not spec.apis:
-        from cluster.testing.kinds.server.layout import every_address
+        from cluster.kinds.server.layout import every_address
 
         return every_address(spec)
     return {api: cluster.api_endpoints(api) for api in spec.apis}

@@ -19,8 +19,8 @@ _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json", ".go")
 _PICTURES: Final = (".svg", ".png")
 _SAMPLES: Final = (
-    "cluster/testing/kinds/server/recipes/etcd.toml",
-    "cluster/testing/kinds/server/recipes/kafka.toml",
+    "cluster/kinds/server/recipes/etcd.toml",
+    "cluster/kinds/server/recipes/kafka.toml",
     "cluster/services/metrics/alerts.yml",
     "dashboard/course/durable_kv.py",
 )

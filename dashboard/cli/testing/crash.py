@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.testing.crash.plan import TIME_LIMIT_S, Plan, faults_of, patterns_of
 from cluster.testing.summary import run_seeds, seeds_from
 from dashboard.cli.common import progress

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.summary import run_seeds, seeds_from
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb

@@ -16,10 +16,11 @@ from cluster.common.exits import (
     UsageError,
     is_of_output,
 )
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.testing import own_raft
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.files import load, names
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX, ClientKind, GuestKind, WorkloadKind
+from cluster.testing.chaos.scenario.kinds import ClientKind, GuestKind, WorkloadKind
 from cluster.testing.check.finding import Verdict
 from cluster.testing.series import Series, SeriesOutput, run_series
 from cluster.testing.summary import Summary, seeds_from

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.common.exits import UsageError
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
+from cluster.common.scenario_terms import SECONDS_MAX
 from dashboard.cli.common.options import all_of
 
 if TYPE_CHECKING:

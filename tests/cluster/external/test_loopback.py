@@ -13,7 +13,7 @@ from cluster.common.exits import Exit
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.kinds.server.layout import read_layout
 from tests.support.commands import RAFTDECK, run_raftdeck
 from tests.support.packets import needs_packets
 from tests.support.refusals import need_namespaces

@@ -19,9 +19,9 @@ from cluster.common.files.paths import (
     run_dir_of,
 )
 from cluster.emulator.spec import prepare_data_dir
+from cluster.kinds.server.changes import Change, write_changes
+from cluster.kinds.server.host.starts import STARTED_DIR
 from cluster.operate.stored import remove_data
-from cluster.testing.kinds.server.changes import Change, write_changes
-from cluster.testing.kinds.server.host.starts import STARTED_DIR
 from node.config import policy_from
 from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until

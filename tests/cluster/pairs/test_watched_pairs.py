@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.testing.kinds.server import KIND
+from cluster.kinds.server import KIND
 from node.faults.fields import FILES
 from tests.cluster.pairs.plan import LASTING, fault_of
 from tests.support.servers import ask, servers, toy_recipe

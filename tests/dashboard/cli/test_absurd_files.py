@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bench.wal import compression
 from cluster.common.exits import Exit, UsageError
-from cluster.testing.kinds.server.clients.program import find_client
+from cluster.kinds.server.clients.program import find_client
 
 HUGE = 20 << 30
 TOML = ("--config", "{}", "config", "show")

@@ -22,7 +22,7 @@ from tests.support.paths import ROOT
         (["docs/how-to/run.md"], "how-to/run.md"),
         (["../reference/faults.md#net"], "reference/faults.md"),
         (["test_tickets.py"], "examples/test_tickets.py"),
-        (["etcd.toml"], "../cluster/testing/kinds/server/recipes/etcd.toml"),
+        (["etcd.toml"], "../cluster/kinds/server/recipes/etcd.toml"),
         (["../../dashboard/course/durable_kv.py"], "../dashboard/course/durable_kv.py"),
         (["test_real_kafka.py"], "examples/test_real_kafka.py"),
         (["changelog"], "../CHANGELOG.md"),

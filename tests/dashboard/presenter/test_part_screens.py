@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
-from cluster.testing.kinds.server import KIND
+from cluster.kinds.server import KIND
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import PAGES, Size

@@ -8,8 +8,8 @@ from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.recording.export import documents
 from cluster.emulator.status.rates import Seen, rates_of
 from cluster.emulator.status.tables import leaders_table, status_table
+from cluster.kinds.server import KIND as SERVER
 from cluster.services.metrics.families import all_points
-from cluster.testing.kinds.server import KIND as SERVER
 from dashboard.presenter.screen import PageInputs, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
 from dashboard.screen.guests import key_refusal, verbs_for

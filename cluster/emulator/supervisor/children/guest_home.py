@@ -26,7 +26,7 @@ from node.system.processes import first_free_descriptor, set_soft_limit
 
 
 class GuestHome(LocalBackend):
-    """A `LocalBackend` whose process is a wrapper, such as `cluster.external.maelstrom.host`. Its end kills the program."""
+    """A `LocalBackend` whose process is a wrapper, such as `cluster.kinds.program.host`. Its end kills the program."""
 
     def __init__(
         self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cluster.common.exits import UsageError
 from cluster.common.files.endpoints import APIS, Api
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.workdir.scripts import check_scripts
 from cluster.testing.chaos.plan.by_kind import STRETCH, Planner
@@ -18,7 +19,6 @@ from cluster.testing.chaos.plan.programs import server_of
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.expectations import OF_WRITES
 from cluster.testing.chaos.scenario.files import is_shipped, load
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from node.config import ELECTION_MS, OWN_BROKER_SESSION_MS
 

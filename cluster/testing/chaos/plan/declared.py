@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from cluster.common.exits import UsageError
+from cluster.common.scenario_terms import NEMESES
 from cluster.common.text.suggestions import choices
 from cluster.emulator.kind.declared import DeclaredFault, declared_named
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.script import Scenario
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.testing.chaos.scenario.kinds import LatencyDist
+from cluster.common.scenario_terms import LatencyDist
 
 if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, NamedTuple
 
+from cluster.common.scenario_terms import NEMESES
 from cluster.emulator.faults.fault import BYPASSED
 from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 from cluster.emulator.status.faults import FaultTruth
@@ -23,7 +24,6 @@ from cluster.testing.chaos.evidence.record import SAMPLE_S, SIMULATED, Evidence
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.testing.chaos.play.triggered_faults import TriggeredFaults
 from cluster.testing.chaos.scenario.commands import Fault
-from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.nemesis import draw_faults
 from cluster.testing.chaos.scenario.script import Step
 from cluster.testing.check.finding import Verdict

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from typing import Final
 
 from cluster.common.exits import CommandError, UsageError
+from cluster.common.scenario_terms import NEMESES
 from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.guests import check_fits
 from cluster.emulator.kind.names import load_code, shipped_kinds
@@ -18,7 +19,7 @@ from cluster.testing.chaos.scenario.commands import (
     Query,
 )
 from cluster.testing.chaos.scenario.expectations import OF_WRITES, LeaderNot, VotersChanged
-from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
+from cluster.testing.chaos.scenario.kinds import OF_LINKS
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger
 from cluster.testing.chaos.scenario.nemesis import sample_command
 from cluster.testing.chaos.scenario.script import (

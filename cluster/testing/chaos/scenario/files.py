@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, UsageError
+from cluster.common.scenario_terms import NEMESES
 from cluster.common.text.documents import prepared
 from cluster.common.text.plain import TextError, read_toml
 from cluster.common.text.suggestions import as_choice, did_you_mean
@@ -17,7 +18,6 @@ from cluster.emulator.knobs.placement import size_of
 from cluster.emulator.status.expectation import Expectation
 from cluster.testing.chaos.scenario.checks import KEYS_OF_KINDS, check
 from cluster.testing.chaos.scenario.expectations import OF_WRITES
-from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.script import (
     Scenario,
 )

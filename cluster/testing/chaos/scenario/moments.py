@@ -5,8 +5,8 @@ from enum import StrEnum
 from typing import Final, NamedTuple, override
 
 from cluster.common.exits import UsageError
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.common.text.suggestions import choices
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from wal.common.quantities import decimal_text, read_quantity
 
 ANY: Final = "any"

@@ -8,12 +8,13 @@ from itertools import cycle
 from typing import Final
 
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.scenario_terms import NEMESES
 from cluster.emulator.faults.options import DIRECTIONS
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.testing.chaos.scenario.commands import Fault, parse_fault
-from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
+from cluster.testing.chaos.scenario.kinds import OF_LINKS
 from node.faults.fields import FOR_MS_MAX
 from wal.faults.draws import Stream
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, InconclusiveError, UsageError
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.common.text.command_line import Command
 from cluster.emulator.faults.apis import api_of
 from cluster.emulator.faults.table import Action
@@ -32,7 +33,6 @@ from cluster.emulator.status.selectors import is_selector
 from cluster.testing.chaos.scenario.checks import check_step
 from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.files import load
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.chaos.scenario.stored_commands import printed_command
 from node.hardware.notation import texts_of

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, UsageError
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.scenario_terms import SECONDS_MAX, LatencyDist
 from cluster.common.text.command_line import Command
 from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
@@ -40,11 +41,7 @@ from cluster.emulator.knobs.timers import answer_s
 from cluster.emulator.status.expectation import Expectation
 from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.expectations import Directed, LeaderNot, Send, VotersChanged
-from cluster.testing.chaos.scenario.kinds import (
-    SECONDS_MAX,
-    LatencyDist,
-    WorkloadName,
-)
+from cluster.testing.chaos.scenario.kinds import WorkloadName
 from cluster.testing.chaos.scenario.moments import Moment
 from cluster.testing.chaos.scenario.nemesis import draw_faults
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS

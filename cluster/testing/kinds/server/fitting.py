@@ -20,6 +20,7 @@ from cluster.emulator.kind.protocol import OF_HARDWARE, NodeKind
 from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.status.logs import ExpectedLogs
+from cluster.kinds.server import KIND
 from cluster.testing.chaos.plan.by_kind import STRETCH
 from cluster.testing.chaos.scenario.checks import check
 from cluster.testing.chaos.scenario.commands import Fault
@@ -28,7 +29,6 @@ from cluster.testing.chaos.scenario.files import OF_PROCESSES, has_shipped_limit
 from cluster.testing.chaos.scenario.nemesis import sample_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.chaos.workloads import WORKLOADS
-from cluster.testing.kinds.server import KIND
 
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""

@@ -12,6 +12,8 @@ from cluster.emulator.status import kafka
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.servers import title_of, why_not_ready
 from cluster.emulator.status.states import ProcessState
+from cluster.kinds.server.cut_off import restart_notes
+from cluster.kinds.server.starting import STATUS_S
 from cluster.testing.chaos.judge.judges import certain_failure
 from cluster.testing.chaos.play.clients import Transport
 from cluster.testing.chaos.play.etcd_transport import GatewayTransport
@@ -19,12 +21,10 @@ from cluster.testing.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.testing.chaos.play.player import Player, heal_all
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.check.replicas import NAME as REPLICAS
-from cluster.testing.kinds.server.cut_off import restart_notes
 from cluster.testing.kinds.server.log_warnings import LogWarnings
 from cluster.testing.kinds.server.queries import declared_versions
 from cluster.testing.kinds.server.replicas import compare_replicas
 from cluster.testing.kinds.server.split_brain import Overlaps
-from cluster.testing.kinds.server.starting import STATUS_S
 from node.system.backoff import backoff_s
 from wal.common.system import clock
 

@@ -11,8 +11,8 @@ from typing import Final
 
 from cluster.common.text.plain import printable
 from cluster.emulator.status.events import Event
+from cluster.kinds.server.starting import is_of_server
 from cluster.testing.chaos.judge.blame import WARNED
-from cluster.testing.kinds.server.starting import is_of_server
 from node.console import shortened
 
 WARNINGS_MAX: Final = 60

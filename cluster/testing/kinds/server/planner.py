@@ -8,18 +8,18 @@ from cluster.common.exits import UsageError
 from cluster.common.files.endpoints import Api
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server import WITH_CLIENT
+from cluster.kinds.server.clients.program import client_of
+from cluster.kinds.server.find import DEFAULT_NODES
+from cluster.kinds.server.launch import server_in
 from cluster.testing.chaos.plan.by_kind import Planner, without_steps
 from cluster.testing.chaos.plan.command import stand_in
 from cluster.testing.chaos.plan.programs import server_of
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS
-from cluster.testing.kinds.server import WITH_CLIENT
-from cluster.testing.kinds.server.clients.program import client_of
 from cluster.testing.kinds.server.clients.scenarios import check_scenario, for_client, traffic_for
-from cluster.testing.kinds.server.find import DEFAULT_NODES
 from cluster.testing.kinds.server.fitting import KAFKA_PACE, adapted, fitted, unsuited
-from cluster.testing.kinds.server.launch import server_in
 from cluster.testing.kinds.server.settings import sized
 
 

@@ -5,6 +5,7 @@ from typing import ClassVar, Final, override
 
 from cluster.common.text.masking import masked
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server.clients.program import client_of
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.judge.by_kind import Judge
 from cluster.testing.chaos.plan.by_kind import Setup
@@ -14,7 +15,6 @@ from cluster.testing.check.finding import Finding
 from cluster.testing.check.history import History
 from cluster.testing.kinds.server.clients import judges
 from cluster.testing.kinds.server.clients.inspector import ClientInspector
-from cluster.testing.kinds.server.clients.program import client_of
 from cluster.testing.kinds.server.inspector import ServerInspector
 from cluster.testing.kinds.server.planner import ClientPlanner, ServerPlanner, fit
 from cluster.testing.kinds.server.settings import options_for

@@ -9,12 +9,12 @@ import msgspec
 from cluster.common.names import NUMBERED
 from cluster.common.text.plain import printable
 from cluster.emulator.local import LocalCluster
-from cluster.testing.kinds.server.changes import steps_in_force, with_program
-from cluster.testing.kinds.server.fault_format import Proof, judge_output
-from cluster.testing.kinds.server.host.programs import environment_for
-from cluster.testing.kinds.server.host.steps import tail
-from cluster.testing.kinds.server.layout import beside_servers, read_layout
-from cluster.testing.kinds.server.placeholders import Filler, Server
+from cluster.kinds.server.changes import steps_in_force, with_program
+from cluster.kinds.server.fault_format import Proof, judge_output
+from cluster.kinds.server.host.programs import environment_for
+from cluster.kinds.server.host.steps import tail
+from cluster.kinds.server.layout import beside_servers, read_layout
+from cluster.kinds.server.placeholders import Filler, Server
 from node.config import NodeConfig
 from node.system.guarded import guarded_process
 

@@ -7,13 +7,13 @@ from typing import Final
 from cluster.client.etcd import Gateway
 from cluster.common.text.plain import printable
 from cluster.emulator.local import LocalCluster
+from cluster.kinds.server.layout import read_layout
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.workloads import workloads_for
 from cluster.testing.chaos.workloads.simple import Converging
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.check.replicas import NAME, diverged, not_compared
 from cluster.testing.kinds.server.etcd_replicas import compare_members
-from cluster.testing.kinds.server.layout import read_layout
 from cluster.testing.kinds.server.queries import query, server_at
 from wal.common.system import clock
 

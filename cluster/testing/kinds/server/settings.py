@@ -11,11 +11,11 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.conditions import Conditions
 from cluster.emulator.status.selectors import check_parts
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server import KIND
+from cluster.kinds.server.find import DEFAULT_NODES
+from cluster.kinds.server.placeholders import Server
 from cluster.testing.chaos.plan.programs import Program, command_of
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster
-from cluster.testing.kinds.server import KIND
-from cluster.testing.kinds.server.find import DEFAULT_NODES
-from cluster.testing.kinds.server.placeholders import Server
 from node.config import ETCD_ELECTION_MS, FAILOVER_MS_MIN, NodeSettings
 
 

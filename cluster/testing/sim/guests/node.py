@@ -1,4 +1,4 @@
-"""One node of a user's program in the simulator. It does what `cluster.external.maelstrom.host` does on real time."""
+"""One node of a user's program in the simulator. It does what `cluster.kinds.program.host` does on real time."""
 
 import math
 import zlib
@@ -31,8 +31,8 @@ from cluster.external.maelstrom.wire import (
     envelope_of,
     guest_name,
 )
+from cluster.kinds.program.services import STDERR_LINES
 from cluster.testing.kinds.program.panics import panic_in
-from cluster.testing.kinds.program.services import STDERR_LINES
 from cluster.testing.sim.guests.clock import NodeClock
 from cluster.testing.sim.guests.context import Run, RunEndedError
 from cluster.testing.sim.guests.exercised import count

@@ -49,7 +49,7 @@ from cluster.external.maelstrom.wire import (
     quoted,
 )
 from cluster.external.workdir.mirror import Mirror
-from cluster.testing.kinds.program.find import guest_command
+from cluster.kinds.program.find import guest_command
 from cluster.testing.sim.guests.adapters.runtimes import (
     ADAPTERS,
     REFUSAL,

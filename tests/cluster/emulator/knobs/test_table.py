@@ -11,11 +11,11 @@ from cluster.emulator.knobs.nodes import changed, leavers, policy_of, with_polic
 from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.table import KNOBS, read_changes, with_watching
 from cluster.emulator.status.knobs import Knobs
+from cluster.kinds.program import KIND as GUEST
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.chaos.scenario.tables import read_scenario
-from cluster.testing.kinds.program import KIND as GUEST
 from cluster.testing.sim.scenario import simulate_scenario
 from scripts import _typed_knobs, reference
 from wal.policy import PRESETS, SyncPolicy, policy_of_text

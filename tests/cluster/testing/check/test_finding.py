@@ -100,7 +100,8 @@ def test_anomalies_and_the_doubt_are_copied_but_not_stored(tmp_path):
 
 def test_raftdeck_reads_facts_through_typed_attributes():
     rooms = ("chaos", "check", "crash", "kinds", "sim")
-    paths = (path for room in rooms for path in (ROOT / "cluster/testing" / room).rglob("*.py"))
+    folders = [ROOT / "cluster/kinds", *(ROOT / "cluster/testing" / room for room in rooms)]
+    paths = (path for folder in folders for path in folder.rglob("*.py"))
     readers = {
         x.name for x in paths if re.search(rb'\.facts(\.get\(|\[(?!"hint"))', x.read_bytes())
     }

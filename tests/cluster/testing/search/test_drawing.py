@@ -12,6 +12,8 @@ from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server.clients.program import with_client
+from cluster.kinds.server.find import find_server
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.plan.request import Overrides, TestRequest
 from cluster.testing.chaos.scenario.checks import check
@@ -19,8 +21,6 @@ from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.chaos.workloads.built_in.watch import KEPT_REVISIONS
 from cluster.testing.check.finding import Verdict
-from cluster.testing.kinds.server.clients.program import with_client
-from cluster.testing.kinds.server.find import find_server
 from cluster.testing.search import report
 from cluster.testing.search.draw import draw_run, mark_left_out, open_points
 from cluster.testing.search.episodes import Timeline

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
+from cluster.kinds.server.starting import STARTED
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Anomaly, Finding, Topic, Verdict
-from cluster.testing.kinds.server.starting import STARTED
 from cluster.testing.search import failures
 from cluster.testing.search.crash_signature import crash_signature
 from cluster.testing.search.draw import Drawn

@@ -12,6 +12,7 @@ from markdown_it import MarkdownIt
 
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
+from cluster.kinds.server.clients.program import find_client
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep, Sample
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.report.result import RunResult
@@ -20,7 +21,6 @@ from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Finding, Judgement, Verdict
-from cluster.testing.kinds.server.clients.program import find_client
 from cluster.testing.shrink.folder import write_folder
 from cluster.testing.shrink.packing import Packer
 from cluster.testing.shrink.search import Smallest

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from cluster.client.api import Client
 from cluster.common.exits import OperationFailedError, UnavailableError
 from cluster.common.files.paths import DEMO_RUN_DIR
+from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.evidence.record import REPORT, Evidence
 from cluster.testing.chaos.play import run
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.report.result import RunResult, judge_evidence
-from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import ScenarioCluster
 from cluster.testing.check.budget import Budget
 from cluster.testing.kinds.built_in.demo.inspector import DemoInspector

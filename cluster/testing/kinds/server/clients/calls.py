@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices, did_you_mean
 from cluster.external.maelstrom.services import Body
+from cluster.kinds.server.clients.program import MANUAL, FoundClient
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.testing.chaos.workloads.messages import MALFORMED, Request, outcome_of
-from cluster.testing.kinds.server.clients.program import MANUAL, FoundClient
 
 
 class Call(NamedTuple):

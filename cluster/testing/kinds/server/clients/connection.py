@@ -14,11 +14,11 @@ import msgspec
 from cluster.common.text.plain import printable
 from cluster.emulator.local import LocalCluster
 from cluster.external.maelstrom.services import Body, ErrorCode, error_body
+from cluster.kinds.server.clients.process import ClientProcess, EndedError
+from cluster.kinds.server.clients.program import START_S, FoundClient
+from cluster.kinds.server.layout import public_address, read_layout
 from cluster.testing.chaos.workloads.messages import Raised, Request
 from cluster.testing.kinds.server.clients.calls import wrong_answer
-from cluster.testing.kinds.server.clients.process import ClientProcess, EndedError
-from cluster.testing.kinds.server.clients.program import START_S, FoundClient
-from cluster.testing.kinds.server.layout import public_address, read_layout
 from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 5.0

@@ -7,11 +7,11 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.supervisor.control import Control
 from cluster.emulator.supervisor.protocol import ReportClients
+from cluster.kinds.server.clients.program import client_of
 from cluster.testing.chaos.play.clients import Transport
 from cluster.testing.chaos.play.player import Player
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.kinds.server.clients.judges import THE_CLIENT
-from cluster.testing.kinds.server.clients.program import client_of
 from cluster.testing.kinds.server.clients.transport import ClientTransport
 from cluster.testing.kinds.server.inspector import ServerInspector
 

@@ -5,9 +5,9 @@ from typing import Any, Final, NamedTuple
 
 from cluster.common.exits import UsageError
 from cluster.external.maelstrom.services import Body
+from cluster.kinds.server.clients.program import FoundClient
 from cluster.testing.chaos.workloads.messages import Request, array, mapping, whole_number
 from cluster.testing.kinds.server.clients.calls import workload_for
-from cluster.testing.kinds.server.clients.program import FoundClient
 
 Ask = Callable[[Request], Any]
 """Returns the value of the reply, or raises."""

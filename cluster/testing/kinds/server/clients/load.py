@@ -18,6 +18,7 @@ from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.emulator.local import LocalCluster
 from cluster.external.maelstrom.services import ErrorCode
+from cluster.kinds.server.clients.program import FoundClient
 from cluster.testing.chaos.workloads.messages import Request, outcome_of
 from cluster.testing.kinds.server.clients.connection import (
     TIMEOUT_S,
@@ -29,7 +30,6 @@ from cluster.testing.kinds.server.clients.connection import (
     set_up,
 )
 from cluster.testing.kinds.server.clients.ledgers import LEDGERS, workload_of_load
-from cluster.testing.kinds.server.clients.program import FoundClient
 from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from cluster.common.exits import UnsupportedFaultError
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.kinds.server.clients.program import FoundClient, client_of
 from cluster.testing.chaos.scenario.script import Scenario, Traffic
 from cluster.testing.chaos.scenario.traffic import options_of
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.testing.chaos.workloads.catalog import CLIENT_API
 from cluster.testing.chaos.workloads.messages import ClientWorkload
 from cluster.testing.kinds.server.clients.calls import check_methods, workload_for, workloads_of
-from cluster.testing.kinds.server.clients.program import FoundClient, client_of
 from cluster.testing.kinds.server.fitting import adapted
 
 RATE: Final = 50

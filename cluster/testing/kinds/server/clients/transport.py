@@ -8,6 +8,7 @@ from typing import Any, Final, override
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.emulator.local import LocalCluster
 from cluster.external.maelstrom.services import Body, ErrorCode, error_body
+from cluster.kinds.server.clients.program import FoundClient
 from cluster.testing.chaos.play.clients import Transport
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S
 from cluster.testing.chaos.scenario.script import Traffic
@@ -25,7 +26,6 @@ from cluster.testing.kinds.server.clients.connection import (
     placed,
     set_up,
 )
-from cluster.testing.kinds.server.clients.program import FoundClient
 from wal.common.system.clock import monotonic
 
 _SHOWN_MAX: Final = 3

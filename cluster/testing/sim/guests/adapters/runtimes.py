@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.external.maelstrom.program import Command
-from cluster.testing.kinds.program.wasm import wasm_command, wasm_warnings
+from cluster.kinds.program.wasm import wasm_command, wasm_warnings
 from cluster.testing.sim.guests.adapters.native.binaries import (
     is_native,
     native_command,

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.common.scenario_terms import NemesisKind
 from cluster.emulator.status.faults import CutTruth, FaultTruth
 from cluster.emulator.status.guests import GuestReport
 from cluster.testing.chaos.evidence.attempts import Attempt, AttemptRecorder, attempts_of
@@ -15,7 +16,6 @@ from cluster.testing.chaos.evidence.record import CommandRecord, Evidence, Sampl
 from cluster.testing.chaos.play.last_writes import refusal
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.scenario.files import load
-from cluster.testing.chaos.scenario.kinds import NemesisKind
 from cluster.testing.chaos.scenario.nemesis import draw_faults
 from cluster.testing.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.testing.chaos.workloads.messages import error_name

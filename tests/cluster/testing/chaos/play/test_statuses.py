@@ -6,10 +6,10 @@ from typing import get_args
 import pytest
 
 from cluster.common.names import NUMBERED
+from cluster.common.scenario_terms import NemesisKind
 from cluster.emulator.status.guests import GuestReport, StatusChange
 from cluster.external.maelstrom.rules import Claim
 from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.kinds import NemesisKind
 from cluster.testing.chaos.scenario.nemesis import aimed
 from cluster.testing.chaos.scenario.script import AimedStep, Nemesis, Scenario
 from cluster.testing.kinds.program.catching_up import catch_up

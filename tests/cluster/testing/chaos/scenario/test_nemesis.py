@@ -6,15 +6,15 @@ from typing import get_args
 import pytest
 
 from cluster.common.exits import UsageError
+from cluster.common.scenario_terms import NemesisKind
+from cluster.kinds.server import KIND
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.plan.client_apis import check_apis
 from cluster.testing.chaos.play.player import Player
 from cluster.testing.chaos.scenario.checks import check_commands
 from cluster.testing.chaos.scenario.commands import parse_command
-from cluster.testing.chaos.scenario.kinds import NemesisKind
 from cluster.testing.chaos.scenario.nemesis import draw_turns
 from cluster.testing.chaos.scenario.script import AimedStep, Nemesis, Scenario, Traffic
-from cluster.testing.kinds.server import KIND
 from cluster.testing.kinds.server.fitting import fitted
 from tests.support.parts import APP, server_node, system_frame
 

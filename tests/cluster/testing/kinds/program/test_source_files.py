@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.common.exits import UsageError
-from cluster.testing.kinds.program.find import guest_command
+from cluster.kinds.program.find import guest_command
 
 
 @pytest.mark.parametrize(

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.kinds.server.host.health import Health
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.scenario.script import Scenario
 from cluster.testing.check.finding import Verdict
-from cluster.testing.kinds.server.host.health import Health
 from cluster.testing.kinds.server.split_brain import Overlaps
 from node.status.metrics import NodeSnapshot
 from tests.support.parts import APP, STORE, server_node, system_frame

@@ -9,6 +9,7 @@ import psutil
 import pytest
 
 from cluster.common.exits import UsageError
+from cluster.kinds.server.clients.program import ClientProgram, find_client, option_value
 from cluster.testing.chaos.workloads.messages import Request, array, mapping, outcome_of
 from cluster.testing.kinds.server.clients.calls import CALLS, workload_for, wrong_answer
 from cluster.testing.kinds.server.clients.connection import (
@@ -17,7 +18,6 @@ from cluster.testing.kinds.server.clients.connection import (
     close_all,
     set_up,
 )
-from cluster.testing.kinds.server.clients.program import ClientProgram, find_client, option_value
 from tests.support.paths import ROOT
 from tests.support.waiting import has_ended, until
 
@@ -142,7 +142,7 @@ def test_a_hanging_client_and_its_daemon_end_when_raftdeck_is_killed(found, tmp_
     script = f"""
         from pathlib import Path
         from cluster.testing.kinds.server.clients.connection import Connection, Request
-        from cluster.testing.kinds.server.clients.program import find_client
+        from cluster.kinds.server.clients.program import find_client
         init = {{"type": "init", "options": {{}}}}
         connection = Connection(find_client("client.py"), "", init, Path("log"))
         connection.call(Request({ADD.body}), 600)

@@ -9,10 +9,10 @@ import pytest
 from cluster.bench.client.run import ClientBench
 from cluster.common.exits import UsageError
 from cluster.emulator.status.figures import figures_of
+from cluster.kinds.server.clients.program import ClientProgram
 from cluster.testing.chaos.play import clients
 from cluster.testing.check.finding import Verdict
 from cluster.testing.fixture import Deck, VerdictError
-from cluster.testing.kinds.server.clients.program import ClientProgram
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 from tests.support.waiting import until
