@@ -19,6 +19,7 @@ BURST_WRITES: Final = 1_000
 
 
 def _lead(faults: Faults, fault: Running) -> Operation:
+    """Move the leadership to the selected node. The proof counts the groups that had another leader."""
     frame = yield from faults.operations.fresh_frame()
     fault.notes += yield from faults.operations.on_each(faults.operations.lead, fault.nodes)
     fault.struck(sum(frame.leader(group) not in fault.nodes for group in range(frame.groups)))
@@ -26,18 +27,20 @@ def _lead(faults: Faults, fault: Running) -> Operation:
 
 
 def _storm(faults: Faults, fault: Running) -> Operation:
+    """Move the leadership again and again, until the fault ends."""
     fault.stands = True
     yield from storm(fault, faults.operations.fresh_frame, faults.operations.lead)
 
 
 def _churn(faults: Faults, fault: Running) -> Operation:
+    """Make one membership change after another, until the fault ends."""
     members = faults.members
 
     def change(count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
         members.check(count, leaving, fault.given)
-        new = members.change(count, leaving)
+        new_nodes = members.change(count, leaving)
         fault.stands = True  # only now, so that the user sees a refusal of the first change
-        return new
+        return new_nodes
 
     yield from churn(
         fault,
@@ -65,11 +68,12 @@ def _burst(faults: Faults, fault: Running) -> Operation:
             if sent.exception() is None:
                 fault.struck(BURST_WRITES - len(sent.result().errors))
     finally:
-        threading.Thread(target=client.close, daemon=True).start()  # it waits for an answer
+        # `close` waits for open requests, which would block the supervisor's loop.
+        threading.Thread(target=client.close, daemon=True).start()
 
 
 class BuiltInInjector(Injector):
-    """See `Injector`."""
+    """Adds the faults of this module to those that every kind has."""
 
     procedures: ClassVar[Mapping[str, Procedure]] = {
         "lead": _lead,
@@ -81,12 +85,14 @@ class BuiltInInjector(Injector):
 
     @override
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
-        """See `Injector`. A node without descriptors cannot open their file, so the request carries them."""
-        process, args = self._operations.processes.get(node), {}
+        """See `Injector`. A node whose descriptors are limited cannot open the file of rules, so the request carries them."""
+        process = self._operations.processes.get(node)
+        args = {}
         if process is not None and process.soft_limit(resource.RLIMIT_NOFILE) is not None:
-            ahead = process.home.clock_ahead_ns
-            own = [
-                replace(x, from_ns=x.from_ns + ahead, until_ns=x.until_ns + ahead) for x in rules
+            ahead_ns = process.home.clock_ahead_ns
+            on_node_clock = [
+                replace(rule, from_ns=rule.from_ns + ahead_ns, until_ns=rule.until_ns + ahead_ns)
+                for rule in rules
             ]
-            args["rules"] = encode_rules(own)
+            args["rules"] = encode_rules(on_node_clock)
         yield from self._operations.tell(node, "rules", args)

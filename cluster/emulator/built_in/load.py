@@ -14,6 +14,7 @@ def load_target(cluster: LocalCluster) -> Target:
     """Connect to the replicated map. Raises `CommandError`."""
 
     def open_auditor() -> Client | None:
+        """Return a client that checks the writes without using emulated bandwidth; None without emulated machines."""
         if not read_machines(cluster.run_dir):
             return None
         # Each reply waits for a round trip to the quorum, so all keys are asked for at once.

@@ -11,7 +11,7 @@ from cluster.emulator.supervisor.supervision import Supervision
 
 
 class BuiltInSupervision(Supervision):
-    """See `Supervision`."""
+    """Keeps the cluster's timeline while Kafka's gateways run."""
 
     @classmethod
     @override

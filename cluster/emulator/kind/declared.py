@@ -13,13 +13,14 @@ DECLARED: Final = "fault"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeclaredFault:
-    """A `[faults.NAME]`, without its commands. Parts may use the same name."""
+    """A recipe's `[faults.NAME]`, without its commands. Several parts may declare the same name."""
 
     name: str
     help: str = ""
     has_end: bool = False
+    """Whether the recipe has commands that end it."""
     nodes: tuple[int, ...] = ()
-    """Those of its part; empty in a recipe without parts."""
+    """The nodes of the part that declares it; empty in a recipe without parts."""
     is_action: bool = False
     """An operator's action, such as a compaction. It needs no proof, and its failure casts no doubt on a verdict."""
 
@@ -31,12 +32,15 @@ def declared_named(declared: Sequence[DeclaredFault], name: str) -> list[Declare
             f"there is no fault {name!r}; a recipe declares one with [faults.{name}]"
             " (docs/reference/recipes.md)"
         )
-    if not (found := [one for one in declared if one.name == name]):
-        valid = choices(name, dict.fromkeys(one.name for one in declared))
+    found = [fault for fault in declared if fault.name == name]
+    if not found:
+        valid = choices(name, dict.fromkeys(fault.name for fault in declared))
         raise UsageError(f"the recipe declares no fault {name!r}{valid}")
     return found
 
 
 def is_declared_for(declared: Sequence[DeclaredFault], name: object, node: int) -> bool:
-    """Tell whether the recipe of a node has a fault."""
-    return any(one.name == name and node in (one.nodes or (node,)) for one in declared)
+    """Tell whether the recipe of a node declares the fault with this name."""
+    return any(
+        fault.name == name and (not fault.nodes or node in fault.nodes) for fault in declared
+    )

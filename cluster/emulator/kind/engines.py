@@ -15,7 +15,8 @@ def require_engine(name: str) -> None:
         except BuildError as error:
             raise UnfitEnvironmentError(str(error)) from None
     elif name in DISK_ENGINES:
+        library = DISK_ENGINES[name][2]
         try:
-            extras.require("engines", DISK_ENGINES[name][2])
+            extras.require("engines", library)
         except extras.ExtraError as error:
             raise MissingExtraError(str(error)) from None

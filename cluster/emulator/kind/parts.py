@@ -9,7 +9,10 @@ from cluster.common.text.suggestions import choices
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """Nodes that run the same commands. A recipe without parts has one only if it describes its leaders further."""
+    """The nodes of a system that run the same commands.
+
+    A recipe without `[parts.NAME]` has one unnamed part if it says more about its leaders, and otherwise none.
+    """
 
     name: str
     """Empty if the recipe has no parts."""
@@ -24,12 +27,15 @@ class Part:
     overlap_s: float | None = None
     """For how long more nodes than that may claim to lead; None: the recipe does not say."""
     api: str = ""
-    """That of its recipe: "etcd" or "kafka"."""
+    """The API that its recipe names: "etcd", "kafka", or empty."""
 
     @property
     def needs_majority(self) -> bool:
-        """Whether it counts as stopped without a majority. An application's leader may be elected elsewhere."""
-        return bool(self.api) or not (self.name or self.is_sharded)
+        """Whether the part counts as unavailable while it has no majority."""
+        if self.api:
+            return True
+        # A named part may be an application whose leader another part elects.
+        return not self.name and not self.is_sharded
 
     @property
     def is_sharded(self) -> bool:
@@ -38,7 +44,7 @@ class Part:
 
 
 def part_named(parts: Sequence[Part], name: str) -> Part:
-    """Return a part. Raises `UsageError`."""
+    """Return the part with this name. Raises `UsageError`."""
     named = {part.name: part for part in parts if part.name}
     if name not in named:
         advice = choices(name, named) if named else "; only a recipe with [parts.NAME] has parts"

@@ -1,4 +1,4 @@
-"""What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.emulator.kind.protocol.Code`)."""
+"""What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.emulator.hooks`)."""
 
 import contextlib
 from collections.abc import Callable, Generator, Mapping, Sequence
@@ -21,11 +21,14 @@ from node.hardware.notation import texts_of
 
 
 class Supervision:
-    """The defaults fit a process that only answers the admin lane. Main thread; no method blocks."""
+    """The supervisor's calls for a kind of node. The defaults fit a process that only answers on the admin channel.
+
+    The supervisor enters `occupy`, calls `open` before the first node starts, `step` in each turn of its loop, and
+    `close` at its end. All methods run on its main thread, so none may block.
+    """
 
     select_s: float = 2.0
     """How long a selector waits for the leader of a new partition."""
-    _has_network = False
 
     def __init__(
         self,
@@ -34,7 +37,12 @@ class Supervision:
         processes: Mapping[int, NodeProcess],
         events: EventLog,
     ) -> None:
-        self._spec, self._run_dir, self._processes, self._events = spec, run_dir, processes, events
+        self._spec = spec
+        self._run_dir = run_dir
+        self._processes = processes
+        self._events = events
+        self._has_network = False
+        """Whether the network was emulated at the last `follow_network`."""
 
     @classmethod
     def occupy(
@@ -43,7 +51,7 @@ class Supervision:
         run_dir: Path,  # noqa: ARG003
         program: NodeProgram,  # noqa: ARG003
     ) -> contextlib.AbstractContextManager[object]:
-        """Hold what the cluster needs beside its directories, as long as it runs. Raises `CommandError`."""
+        """Return a context that reserves what the cluster needs besides its directories, such as ports. Raises `CommandError`."""
         return contextlib.nullcontext()
 
     def open(self) -> None:
@@ -54,12 +62,13 @@ class Supervision:
         mark_learners(self._run_dir, spec.learners)
         has_network = spec.hardware.has_network
         write_network(self._run_dir, texts_of(spec) if spec.hardware else None)
-        if has_network and not self._has_network and (text := self.unmetered_traffic()):
-            self._events.add("doubt", text, cause="system")
+        is_newly_emulated = has_network and not self._has_network
+        if is_newly_emulated and (warning := self.unmetered_traffic()):
+            self._events.add("doubt", warning, cause="system")
         self._has_network = has_network
 
     def unmetered_traffic(self) -> str:
-        """Say what the emulated network leaves out, if anything."""
+        """Return a warning about traffic that the emulated network does not count; "" if it counts all."""
         if self._spec.guests:
             return "the emulated network leaves out messages to services such as lin-kv"
         if self._spec.apis:
@@ -68,7 +77,7 @@ class Supervision:
 
     @property
     def descriptors(self) -> dict[int, zmq.PollEvent]:
-        """What `step` waits for, with the flags of ZeroMQ's poller."""
+        """The file descriptors that wake the supervisor's loop for `step`, with the flags of ZeroMQ's poller."""
         return {}
 
     def step(self) -> None:
@@ -86,20 +95,26 @@ class Supervision:
         raise UsageError(f"cluster {self._spec.name!r} runs no program of your own")
 
     def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
-        """Wait until a node that has answered or ended is ready. Return a note, or raise why it has ended."""
-        yield from ()
+        """Wait until a starting node is ready, after its process has answered or ended.
+
+        Return a note for the user, if any. Raises `CommandError` if the process has ended.
+        """
+        yield from ()  # a generator, because subclasses wait
         process = self._processes[node]
         if (exited := process.exited) is not None:
             lines = process.log.last_lines(1)
-            words = lines[0] if lines else f"no output; see {process.log.path}"
-            text = f"{self._spec.names(node)} ended with {exited}: {words}"
+            last_output = lines[0] if lines else f"no output; see {process.log.path}"
+            text = f"{self._spec.names(node)} ended with {exited}: {last_output}"
             raise CommandError(exit_of_node(exited.code), text)
         return None
 
     def prepare_restart(
         self, node: int, program: NodeProgram, faults: Callable[[int], list[FaultTruth]]
     ) -> str:
-        """After `NodeExit.DECLARED_EXIT`, return why that is a crash; "" if not. `faults` is `Faults.begun`."""
+        """Prepare to restart a node that has exited on purpose (`NodeExit.DECLARED_EXIT`).
+
+        Return "" if it may restart, and otherwise why the exit counts as a crash. `faults` is `Faults.begun`.
+        """
         return "only a real server may exit on purpose"
 
     def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
