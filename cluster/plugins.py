@@ -1,4 +1,4 @@
-"""The modules of `services` and `testing` that the emulator starts or loads by name. It knows no other part of them."""
+"""The modules of `kinds`, `services` and `testing` that the emulator starts or loads by name."""
 
 from typing import Final
 
@@ -8,14 +8,13 @@ _TESTING: Final = f"{__package__}.testing"
 ARCHIVER: Final = f"{_SERVICES}.sql.main"
 EXPORTER: Final = f"{_SERVICES}.metrics.exporter"
 WORKLOAD: Final = f"{_TESTING}.kinds.program.load"
+"""The process of `up --bin --workload`, which sends the requests of a test workload."""
 
 KINDS: Final = {
     "built_in": f"{__package__}.emulator.built_in",
     **{name: f"{__package__}.kinds.{name}" for name in ("program", "server", "packets")},
 }
-"""The kinds of node that come with raftdeck."""
-BUILT_IN_PROFILE: Final = f"{_TESTING}.kinds.built_in.profile:PROFILE"
-CHECK_COMMANDS: Final = f"{_TESTING}.chaos.scenario.checks:check_commands"
+"""The module of each kind of node that comes with raftdeck."""
 
 
 def gateway_of(api: str) -> str:

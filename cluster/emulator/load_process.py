@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import CommandError
-from cluster.emulator.kind.names import load_code
 from cluster.emulator.load.guard import LoadGuard
 from cluster.emulator.load.live import LiveLoad, LogTarget, Target
 from cluster.emulator.local import ACT_TIMEOUT_S, LocalCluster
@@ -23,8 +22,7 @@ REPORT_S: Final = 0.1
 
 def target_of(cluster: LocalCluster) -> Target:
     """Connect to what the load writes to. Raises `CommandError`."""
-    target: Target = load_code(cluster.spec.kind.code.load_target)(cluster)
-    return target
+    return cluster.spec.kind.hooks.load_target(cluster)
 
 
 def _open_log(cluster: LocalCluster, cleanup: contextlib.ExitStack) -> LogTarget:

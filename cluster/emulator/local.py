@@ -394,7 +394,7 @@ class LocalCluster:
         too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
         for each whole GiB in the data directory, up to 10 GiB, and 1 s per node for each 100 groups.
         """
-        own_wait = self.spec.kind.code.await_ready
+        own_wait = self.spec.kind.hooks.ready_waiter()
         if timeout_s is None:
             timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
             timeout_s += self.spec.nodes * (self.spec.groups // 100)
@@ -436,13 +436,8 @@ class LocalCluster:
         for name in self._starting_sidecars():
             self._await_sidecar(name, timeout_s)
         if own_wait:
-            from cluster.emulator.kind.names import load_code
-
             spare = (self.spec.nodes - 1) // 2 if most else 0
-            frame: status.frames.ClusterFrame = load_code(own_wait)(
-                self.spec, self.frame, timeout_s, spare
-            )
-            return frame
+            return own_wait(self.spec, self.frame, timeout_s, spare)
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
@@ -660,14 +655,7 @@ class LocalCluster:
 
         With `inside`, a cluster on packets gives the addresses that hold in its own network.
         """
-        from cluster.emulator.kind.names import load_code
-
-        if not (addresses_of := self.spec.kind.code.addresses):
-            raise UsageError(
-                f"cluster {self.spec.name!r} runs no real server; start one with --server"
-            )
-        found: dict[int, str] = load_code(addresses_of)(self.spec, port, inside=inside)
-        return found
+        return self.spec.kind.hooks.server_endpoints(self.spec, port, inside=inside)
 
     def etcd_endpoints(self) -> dict[int, str]:
         """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""

@@ -39,7 +39,7 @@ INTERNAL: Final[dict[str, str]] = {
     "Producer": "writer",
     "Receipt": "parts errors",
     "Recovered": "__init__ bookmark",
-    "RunResult": "evidence history profile cause coverage",
+    "RunResult": "evidence history cause coverage",
     "Stage": "count_from_now play play_step system evidence now newest_write tell look_s compare",
     "Store": "scope",
     "Verbs": "__init__ __call__",

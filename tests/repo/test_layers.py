@@ -15,7 +15,7 @@ EMULATOR = (
     "node",
     "wal",
 )
-ABOVE = re.compile(r"(\bcluster|^)\.(services|testing|bench|operate)\.|^dashboard\.")
+ABOVE = re.compile(r"(\bcluster|^)\.(kinds|services|testing|bench|operate)\.|^dashboard\.")
 
 
 def named(source):

@@ -76,7 +76,7 @@ def test_no_string_of_the_product_spells_one_of_its_modules():
     [
         'x = "cluster.emulator.local:LocalCluster"',
         'x = [python, "-m", "node"]',
-        'x = Code(module="node")',
+        'x = NodeKind(module="node")',
         'x = import_module(f"wal.{name}")',
         'x = "import sys; from wal import Log"',
     ],

@@ -1,14 +1,12 @@
 """raftdeck's own nodes (`node.process.main`): what they can do, their faults, and their load."""
 
 from dataclasses import fields
-from typing import Final, get_args
+from typing import TYPE_CHECKING, Final, get_args
 
-from cluster import plugins
 from cluster.emulator.kind.protocol import (
     OF_HARDWARE,
     OF_LINKS,
     OF_PROCESSES,
-    Code,
     Feature,
     NodeKind,
     Words,
@@ -17,20 +15,24 @@ from cluster.emulator.kind.protocol import (
 from node.config import NODES_MAX, NodeSettings
 from wal.common.installation import PREFIX
 
+if TYPE_CHECKING:
+    from cluster.emulator.hooks import Hooks
+
+
+def _load_hooks() -> Hooks:
+    from cluster.emulator.built_in.hooks import BuiltInHooks
+
+    return BuiltInHooks()
+
+
 KIND: Final = NodeKind(
     name="built_in",
     title="raftdeck's own Raft",
     start_advice="use another --name or --data for --bin or --server",
     nodes_max=NODES_MAX,
-    code=Code(
-        module=f"{PREFIX}node",
-        preload=f"{PREFIX}node.process.main",
-        supervision=f"{__package__}.supervision:BuiltInSupervision",
-        injector=f"{__package__}.faults:BuiltInInjector",
-        load_target=f"{__package__}.load:load_target",
-        check_scenario="",  # `--bin` or `--server` may still turn the scenario into one for another kind
-        profile=plugins.BUILT_IN_PROFILE,
-    ),
+    module=f"{PREFIX}node",
+    preload=f"{PREFIX}node.process.main",
+    load_hooks=_load_hooks,
     words=Words(nodes="raftdeck's own nodes"),
     verbs=OF_PROCESSES
     | OF_LINKS
@@ -81,7 +83,7 @@ KIND: Final = NodeKind(
             "engine",
         }
     ),
-    settings=frozenset(one.name for one in fields(NodeSettings)) - {"latency_ms"},
+    settings=frozenset(setting.name for setting in fields(NodeSettings)) - {"latency_ms"},
     scenario_keys=frozenset(
         {
             "election_ms",

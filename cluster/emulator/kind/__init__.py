@@ -1,1 +1,1 @@
-"""The interface of a kind of node, and the loader of kinds. The kinds themselves are in `cluster.testing.kinds`."""
+"""The interface of a kind of node, and the loader of kinds. The kinds are `cluster.emulator.built_in` and `cluster.kinds`."""

@@ -1,53 +1,24 @@
-"""The interface of a kind of node: what it can do, and where its code is.
+"""The declaration of a kind of node: what its nodes can do, and how to get its code.
 
-A kind is a module with a `KIND`. Whatever it does not declare is refused, so a new fault, knob or setting reaches
-a kind only when that kind adds it. The declaration is loaded by every command, and therefore names its code
-instead of importing it. docs/contributing/add-a-kind.md is the guide.
+A kind is a module with a `KIND`. raftdeck refuses whatever the kind does not declare, so a new fault, knob or setting
+reaches a kind only when that kind adds it. Every command loads the declaration, so it must be fast to import. The
+kind's code is behind `NodeKind.hooks`. docs/contributing/add-a-kind.md is the guide.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
-from cluster import plugins
 from wal.common.installation import PREFIX
+
+if TYPE_CHECKING:
+    from cluster.emulator.hooks import Hooks
 
 Feature = Literal[
     "clients", "messages", "elections", "groups", "wal", "keys", "write", "dlog", "sql"
 ]
 """What commands and screens can offer: raftdeck's clients, single messages, the explanation of elections, groups,
 the files of the log, the keys of the map, one write from the dashboard, logs and topics, and SQL."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Code:
-    """Where the code of a kind is. Each name after `module` is "module:attribute"."""
-
-    module: str = f"{PREFIX}node"
-    """The process of a node, for `python -m`. It takes the arguments of `node.process.main`, and answers the admin lane."""
-    preload: str = ""
-    """The module that the forker loads for these processes. Empty: each starts a new Python."""
-    find: str = ""
-    """Gets the arguments of `NodeProgram.of_guest` or `of_server`, and returns the options of the program."""
-    describe: str = ""
-    """Gets a `NodeProgram`, and returns its `server`."""
-    fit_spec: str = ""
-    """Gets the `ClusterSpec` and the `NodeProgram` of a launch, and returns the spec that is stored."""
-    await_ready: str = ""
-    """Replaces the wait of `LocalCluster.wait_ready`. It gets the spec, a function for frames, the timeout, and
-    how many nodes may be dead."""
-    addresses: str = ""
-    """Gets the spec and the arguments of `LocalCluster.server_endpoints`, and returns its result."""
-    supervision: str = f"{PREFIX}cluster.emulator.supervisor.supervision:Supervision"
-    """What the supervisor does for these nodes: a subclass of the default."""
-    injector: str = f"{PREFIX}cluster.emulator.supervisor.inject.faults:Injector"
-    """How faults reach these nodes: a subclass of the default."""
-    load_target: str = ""
-    """Gets a `LocalCluster`, and returns the `Target` of the knob `load`."""
-    check_scenario: str = plugins.CHECK_COMMANDS
-    """Gets a `Scenario` when it is loaded, and raises `UsageError` if these nodes cannot play it."""
-    profile: str = ""
-    """The `cluster.testing.chaos.profiles.Profile` with the transport and the judges. Empty: there are no tests."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,8 +30,11 @@ class Words:
     no_roles: str = "no status messages"
     """A headline while no node reports a role."""
     no_roles_short: str = "no status sent"
+    """That headline for a narrow screen."""
     no_log: str = "no node reports its log"
+    """Shown in place of the positions in the log."""
     no_leader: str = "raftdeck knows no leader, because no node reports a role"
+    """Why a command that needs the leader cannot find it."""
     storage: str = "the directory `files` of the node"
     """Where a power cut reaches the data of a node with own files. Completes "nothing was written to ..."."""
     data_advice: str = (
@@ -71,21 +45,29 @@ class Words:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class NodeKind:
-    """The abilities of the nodes of one cluster."""
+    """What runs as the nodes of a cluster, and which faults, knobs, settings and features work with them."""
 
     name: str = ""
-    """The name of its module (`cluster.emulator.kind.names`)."""
+    """The name by which `cluster.emulator.kind.names.load_kind` finds it."""
     title: str
     """Completes "the nodes run ..."."""
     flag: str = ""
-    """The option that names the program of this kind, if it needs one."""
+    """The option that names the program of this kind, such as "--bin". Empty if it needs none."""
     start_advice: str = "use another --name or --data"
     """What to do about a data directory of this kind if the user has asked for another."""
     nodes_max: int = 15
-    code: Code = Code()
     words: Words = Words()
     with_client: NodeKind | None = None
-    """Replaces this kind in a test whose workload a user's client carries."""
+    """The variant of this kind for a test in which a user's client sends the requests."""
+    uses_client: bool = False
+    """Whether this is such a variant."""
+
+    module: str
+    """The process of a node, for `python -m`. It takes the arguments of `node.process.main`, and answers on the admin channel."""
+    preload: str = ""
+    """The module that the forker imports once for all these processes. Empty: each starts a new Python."""
+    load_hooks: Callable[[], Hooks]
+    """Imports the kind's subclass of `Hooks`, and returns an instance."""
 
     verbs: frozenset[str] = frozenset()
     """The names of the verbs that work (`cluster.emulator.faults.table`). Every kind has those that only heal."""
@@ -99,7 +81,7 @@ class NodeKind:
     needs_power_loss: frozenset[str] = frozenset({"disk-powercut", "disk-torn", "disk-lie"})
     """Those of its verbs that work only in power-loss mode."""
 
-    # The reason for refusing something else. Without one, the message only says that the kind lacks it.
+    # Why something that is not listed above does not work. Without a reason, the message is `not_offered`.
     refused_verbs: Mapping[str, str] = field(default_factory=dict)
     """By the name of a verb, or by its group."""
     refused_knobs: Mapping[str, str] = field(default_factory=dict)
@@ -110,7 +92,7 @@ class NodeKind:
     """How a verb that works differs from its help."""
 
     child: str = ""
-    """If the process of a node is only a host: the word for what it runs. Signals then strike both."""
+    """If the process of a node is a wrapper: the word for what it runs, such as "server". Signals go to both."""
     counts_from_zero: bool = False
     """The nodes call each other n0, n1, and so on."""
     runs_raft: bool = False
@@ -126,17 +108,22 @@ class NodeKind:
     reports_replies: bool = False
     """The status counts the replies to clients. Screens show them while no node reports a role."""
     is_polled: bool = False
-    """A host asks for the status through the node's own API. Only the figures that it names are known."""
+    """A wrapper polls the status through the node's own API, so only the metrics of that API are known."""
     logs_on_demand: bool = False
     """A node has a write-ahead log only after it has asked for one."""
     has_own_files: bool = False
-    """A node keeps files of its own format in `files`, and its host can watch them (`cluster.external.tracer.host_disk`)."""
+    """A node keeps files of its own format in `files`, and its wrapper can trace them (`cluster.external.tracer.host_disk`)."""
     has_switch: bool = False
     """Each node has a network namespace of its own, behind the packet switch (`cluster.external.switch`)."""
     names_messages: bool = False
     """The nodes choose the types of their messages, so a filter is `type:NAME`."""
     step_timeout_s: float | None = None
     """How long a step of a scenario waits for its command, and for what it expects, if not the usual time."""
+
+    @property
+    def hooks(self) -> Hooks:
+        """The code that the emulator calls for these nodes."""
+        return self.load_hooks()
 
     def lacks(self, feature: Feature) -> str:
         """Return why a feature does not work with these nodes; "" if it does."""
@@ -152,12 +139,12 @@ class NodeKind:
 
     @property
     def needs_watcher(self) -> bool:
-        """Whether the disk faults reach these nodes only while their files are watched."""
+        """Whether the disk faults reach these nodes only while their files are traced."""
         return self.needs_power_loss >= OF_WATCHED_DISKS
 
     @property
     def not_offered(self) -> str:
-        """The reason for a refusal that has no better one."""
+        """The reason for a refusal if the kind declares none."""
         return f"it is not available when the nodes run {self.title}"
 
 
@@ -177,7 +164,7 @@ OF_LINKS: Final = verbs_of(
 )
 """The verbs that only list the links to cut. A node that obeys the rule for a cut has them all."""
 OF_WATCHED_DISKS: Final = verbs_of(disk="slow stall fail full short torn powercut at lie")
-"""The verbs that reach a node's own files only while its host watches them."""
+"""The verbs that reach a node's own files only while its wrapper traces them."""
 OF_OWN_FILES: Final = verbs_of(
     disk="flip show", file="wipe rollback swap truncate hole misdirect flip"
 )

@@ -22,7 +22,7 @@ from cluster.common.files.paths import (
 )
 from cluster.common.files.set_aside import undo_interrupted_recovery
 from cluster.emulator.kind.engines import require_engine
-from cluster.emulator.kind.names import DEFAULT_KIND, load_code
+from cluster.emulator.kind.names import DEFAULT_KIND
 from cluster.emulator.knobs.hardware import fitted_spec
 from cluster.emulator.spec import ClusterSpec, load_spec, require_codec, require_extra
 from cluster.emulator.supervisor.children.child import cause_in
@@ -112,11 +112,11 @@ def _fitted(
     if program is None and spec.kind_name and not spec.kind.flag:
         from cluster.emulator.supervisor.children.processes import NodeProgram
 
-        program = NodeProgram(spec.kind.code.module, kind_name=spec.kind_name)
+        program = NodeProgram(spec.kind.module, kind_name=spec.kind_name)
     kind = DEFAULT_KIND if program is None else program.kind
-    if kind.code.fit_spec:
-        spec = load_code(kind.code.fit_spec)(spec, program)
-        if program is not None and spec.kind.code.fit_spec == kind.code.fit_spec:
+    if program is not None:
+        spec = kind.hooks.fit_spec(spec, program)
+        if kind.flag and spec.kind.module == kind.module:
             program = replace(program, kind_name=spec.kind_name)  # a stored cluster has its network
             kind = program.kind
     if spec.kind is not kind:

@@ -38,7 +38,6 @@ from cluster.common.exits import (
     Exit,
     UnfitEnvironmentError,
 )
-from cluster.emulator.kind.names import load_code
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.annotator import FrameAnnotator
 from cluster.emulator.supervisor.children.gateways import Gateways
@@ -415,7 +414,7 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
         connect(spec.on)  # first, so that a failure leaves no data directory
     with (
         occupy_directories(spec, run_dir) as stored,
-        load_code(spec.kind.code.supervision).occupy(stored, run_dir, options.node_program),
+        spec.kind.hooks.supervision_class().occupy(stored, run_dir, options.node_program),
     ):
         stop_causes = StopCauses(stored, run_dir, signal_pipe, options.lifeline_fd)
         supervisor = Supervisor(stored, run_dir, options.node_program, starter, stop_causes)

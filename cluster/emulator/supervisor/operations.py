@@ -22,7 +22,6 @@ from cluster.common.exits import (
 from cluster.common.files.early_acks import end_early_acks
 from cluster.common.files.paths import DATA_LOCK_FILE, FileLock
 from cluster.common.files.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
-from cluster.emulator.kind.names import load_code
 from cluster.emulator.spec import KEEPERS_S, ClusterSpec
 from cluster.emulator.status.elections import TRANSFERS
 from cluster.emulator.status.events import EXITED, Cause
@@ -81,7 +80,7 @@ class Operations:
     """Leaders whose stop `_hand_over` reports, and whether each has stopped."""
 
     def __post_init__(self) -> None:
-        supervision = load_code(self.spec.kind.code.supervision)
+        supervision = self.spec.kind.hooks.supervision_class()
         self.supervision = supervision(
             self.spec, self.gateways.run_dir, self.processes, self.events
         )

@@ -1,12 +1,21 @@
 """Real servers on the packet switch (`--network packets`): the kind `server`, with the faults of single packets."""
 
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.emulator.kind.protocol import NodeKind, verbs_of
 from cluster.kinds import server
 
+if TYPE_CHECKING:
+    from cluster.emulator.hooks import Hooks
+
 _NO_MESSAGES: Final = "the switch sees packets, not the messages in them"
+
+
+def _load_hooks() -> Hooks:
+    from cluster.kinds.packets.hooks import PacketHooks
+
+    return PacketHooks()
 
 
 def _on_packets(kind: NodeKind) -> NodeKind:
@@ -15,11 +24,7 @@ def _on_packets(kind: NodeKind) -> NodeKind:
         name="packets",
         title="a real server with --network packets",
         start_advice="name it with --server, and leave out --network",
-        code=replace(
-            kind.code,
-            supervision=f"{__package__}.supervision:SwitchSupervision",
-            injector=f"{__package__}.injector:SwitchInjector",
-        ),
+        load_hooks=_load_hooks,
         with_client=kind.with_client and _on_packets(kind.with_client),
         verbs=kind.verbs | server.OF_PACKETS,
         refused_verbs={

@@ -1,7 +1,11 @@
-"""A user's program as a node (`--bin`). Its host and the protocol, which the simulator shares, are in `cluster.external.maelstrom`."""
+"""A user's program as a node (`--bin`).
+
+`host` is the wrapper that runs as the node's process. The protocol, which the simulator shares, is in
+`cluster.external.maelstrom`.
+"""
 
 from dataclasses import fields
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.emulator.kind.protocol import (
     FREE_SETTINGS,
@@ -10,13 +14,14 @@ from cluster.emulator.kind.protocol import (
     OF_OWN_FILES,
     OF_PROCESSES,
     OF_WATCHED_DISKS,
-    Code,
     NodeKind,
     Words,
     verbs_of,
 )
 from node.config import GUESTS_MAX, NodeSettings
-from wal.common.installation import PREFIX
+
+if TYPE_CHECKING:
+    from cluster.emulator.hooks import Hooks
 
 FIXED_MEMBERS: Final = "a program learns its peers once, from init, so they cannot change"
 _NO_TRANSFER: Final = (
@@ -54,21 +59,22 @@ _SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset(
     }
 )
 
+
+def _load_hooks() -> Hooks:
+    from cluster.kinds.program.hooks import ProgramHooks
+
+    return ProgramHooks()
+
+
 KIND: Final = NodeKind(
     name="program",
     title=_TITLE,
     flag="--bin",
     start_advice="name it with --bin",
     nodes_max=GUESTS_MAX,
-    code=Code(
-        module=f"{PREFIX}cluster.kinds.program",
-        preload=f"{PREFIX}cluster.kinds.program.host",
-        find=f"{__package__}.find:host_options",
-        fit_spec=f"{__package__}.find:fit_spec",
-        supervision=f"{__package__}.services:Guests",
-        check_scenario=f"{PREFIX}cluster.testing.kinds.program.scenarios:check_scenario",
-        profile=f"{PREFIX}cluster.testing.kinds.program.profile:PROFILE",
-    ),
+    module=__name__,
+    preload=f"{__name__}.host",
+    load_hooks=_load_hooks,
     words=Words(
         storage="$RAFTDECK_NODE_DIR or the service wal",
         data_advice="Let the program keep its files in $RAFTDECK_NODE_DIR.",
@@ -122,7 +128,7 @@ KIND: Final = NodeKind(
         "members": FIXED_MEMBERS,
     },
     refused_settings=dict.fromkeys(
-        {one.name for one in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
+        {setting.name for setting in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
         "only for raftdeck's own nodes, not with --bin",
     ),
     refused_features={

@@ -5,13 +5,11 @@ import os
 import shlex
 import shutil
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 
 from cluster.common.exits import UsageError
-from cluster.emulator.spec import ClusterSpec
 from cluster.external.maelstrom.program import Command
 from cluster.external.workdir.scripts import check_scripts
 from cluster.kinds.program.wasm import is_wasm, wasm_command
@@ -57,8 +55,3 @@ def host_options(
     if arguments := wasm_command(guest.arguments):
         guest = msgspec.structs.replace(guest, arguments=arguments)
     return {"command": json.dumps(msgspec.to_builtins(guest))}
-
-
-def fit_spec(spec: ClusterSpec, _program: object) -> ClusterSpec:
-    """Return the spec of a cluster of a user's program. Raises `UsageError`."""
-    return replace(spec, guests=True)

@@ -1,4 +1,4 @@
-"""A real server as a node (`--server`): its recipe, ports and judges. `host` runs it behind a proxy.
+"""A real server as a node (`--server`): its recipe and its ports. `host` runs it behind a proxy.
 
 If the recipe has parts, each host runs only its own. Hosts wait for each other through empty files in the run
 directory. A host's workers poll the server's status, and find out who calls. With `--network packets`, each host moves
@@ -6,7 +6,7 @@ into a network namespace that it gets from the switch. A data directory never na
 """
 
 from dataclasses import fields, replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.emulator.kind.protocol import (
     FREE_SETTINGS,
@@ -15,13 +15,14 @@ from cluster.emulator.kind.protocol import (
     OF_OWN_FILES,
     OF_PROCESSES,
     OF_WATCHED_DISKS,
-    Code,
     NodeKind,
     Words,
     verbs_of,
 )
 from node.config import NODES_MAX, NodeSettings
-from wal.common.installation import PREFIX
+
+if TYPE_CHECKING:
+    from cluster.emulator.hooks import Hooks
 
 NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not its messages"
 NO_ROLES: Final = "raftdeck knows no leader, because the recipe has no [role] or no node runs"
@@ -49,26 +50,22 @@ _SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset(
     }
 )
 
+
+def _load_hooks() -> Hooks:
+    from cluster.kinds.server.hooks import ServerHooks
+
+    return ServerHooks()
+
+
 _ALONE: Final = NodeKind(
     name="server",
     title=_TITLE,
     flag="--server",
     start_advice="name it with --server",
     nodes_max=NODES_MAX,
-    code=Code(
-        module=f"{__package__}.host",
-        preload=f"{__package__}.host.host",
-        find=f"{__package__}.launch:host_options",
-        describe=f"{__package__}.launch:server_in",
-        fit_spec=f"{__package__}.launch:fit_spec",
-        addresses=f"{__package__}.layout:addresses_of",
-        await_ready=f"{__package__}.starting:await_servers",
-        supervision=f"{__package__}.supervision:ServerSupervision",
-        injector=f"{__package__}.proxies:Proxies",
-        load_target=f"{__package__}.load:load_target",
-        check_scenario="",  # `fitting` first leaves out what a mix cannot use
-        profile=f"{PREFIX}cluster.testing.kinds.server.profile:PROFILE",
-    ),
+    module=f"{__name__}.host",
+    preload=f"{__name__}.host.host",
+    load_hooks=_load_hooks,
     words=Words(
         nodes=_TITLE,
         no_roles="roles unknown",
@@ -143,7 +140,7 @@ _ALONE: Final = NodeKind(
     },
     refused_settings={
         **dict.fromkeys(
-            {one.name for one in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
+            {setting.name for setting in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
             "only for raftdeck's own nodes; give a real server its own flags after --, or --property",
         ),
         "latency_ms": "only for a program of your own; use: raftdeck net delay",
@@ -163,9 +160,9 @@ _ALONE: Final = NodeKind(
     step_timeout_s=SERVER_TIMEOUT_S,
     has_own_files=True,
 )
-WITH_CLIENT: Final = replace(
+_WITH_CLIENT: Final = replace(
     _ALONE,
-    code=replace(_ALONE.code, profile=f"{PREFIX}cluster.testing.kinds.server.profile:OF_CLIENT"),
+    uses_client=True,
     words=replace(_ALONE.words, nodes="your own client"),
     scenario_keys=_ALONE.scenario_keys - {"keys", "skew", "value_bytes", "input", "api"}
     | {
@@ -181,4 +178,4 @@ WITH_CLIENT: Final = replace(
         "every_node_serves",
     },
 )
-KIND: Final = replace(_ALONE, with_client=WITH_CLIENT)
+KIND: Final = replace(_ALONE, with_client=_WITH_CLIENT)

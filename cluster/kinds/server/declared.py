@@ -38,8 +38,9 @@ from cluster.kinds.server.fault_format import (
 from cluster.kinds.server.host.programs import environment_for
 from cluster.kinds.server.host.starts import SHOWN_BYTES
 from cluster.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
+from cluster.kinds.server.launch import server_in
 from cluster.kinds.server.layout import beside_servers, read_layout
-from cluster.kinds.server.placeholders import FILES, Filler, Server
+from cluster.kinds.server.placeholders import FILES, Filler
 from node.raft.types import FOREVER
 from node.system.guarded import guarded_process
 from wal.common.system.clock import monotonic
@@ -139,7 +140,7 @@ class _Target:
     def __init__(self, faults: Faults, fault: Running, node: int) -> None:
         operations, run_dir, name = faults.operations, faults.run_dir, str(fault.given["name"])
         assert operations.program is not None
-        self._server: Server = operations.program.server.of_node(node)
+        self._server = server_in(operations.program).of_node(node)
         self._operations, self._run_dir, self._node, self._name = operations, run_dir, node, name
         self._spec, self._fault = operations.spec, fault
         self._found: dict[str, str] = {}

@@ -23,6 +23,7 @@ from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.supervision import Supervision
 from cluster.external.loopback import held_loopback
 from cluster.kinds.server.cut_off import restart_mark
+from cluster.kinds.server.launch import server_in
 from cluster.kinds.server.layout import has_private_loopback, reserved_layout
 from cluster.kinds.server.starting import STATUS_S, last_lines, last_output, start_error
 from node.system import cluster_time
@@ -132,7 +133,8 @@ class ServerSupervision(Supervision):
         self, node: int, program: NodeProgram, faults: Callable[[int], list[FaultTruth]]
     ) -> str:
         """See `Supervision`."""
-        table = program.server.of_node(node).recipe.cut_off
+        table = server_in(program).of_node(node).recipe.cut_off
+        assert table is not None  # without it, the wrapper never reports a declared exit
         recent = faults(cluster_time.unix_ms() - round(1000 * table.within_s))
         is_peer_down = any(not x.alive and x.cause == "user" for x in self._processes.values())
         if not (is_peer_down or any(may_cut_off(fault, node) for fault in recent)):

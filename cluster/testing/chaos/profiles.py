@@ -1,13 +1,13 @@
-"""What a kind of node gives to the packages of a test (`cluster.emulator.kind.protocol.Code.profile`)."""
+"""What a kind of node gives to the packages of a test (`cluster.testing.profile_lookup` finds it)."""
 
 from dataclasses import dataclass, field
 
-from cluster.emulator.kind.names import load_profile
 from cluster.testing.chaos.judge.by_kind import Judge
 from cluster.testing.chaos.plan.by_kind import Planner, Setup
 from cluster.testing.chaos.play.inspector import Inspector
 from cluster.testing.chaos.report.by_kind import Reporter
 from cluster.testing.chaos.scenario.script import Scenario
+from cluster.testing.profile_lookup import load_profile
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,5 +23,4 @@ class Profile:
 
 def profile_of(scenario: Scenario) -> Profile:
     """Return the profile for the nodes of a scenario."""
-    profile: Profile = load_profile(scenario.kind)
-    return profile
+    return load_profile(scenario.kind)

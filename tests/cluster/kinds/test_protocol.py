@@ -2,6 +2,7 @@
 
 import sys
 from dataclasses import fields, replace
+from importlib.util import find_spec
 from typing import get_args
 
 import pytest
@@ -10,11 +11,14 @@ from msgspec.structs import replace as changed
 from cluster.common.exits import UnsupportedFaultError, UsageError
 from cluster.emulator.faults.guests import check_fits
 from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME
-from cluster.emulator.kind.names import load_code, load_kind, shipped_kinds
-from cluster.emulator.kind.protocol import Code, Feature
+from cluster.emulator.hooks import Hooks
+from cluster.emulator.kind.names import load_kind, shipped_kinds
+from cluster.emulator.kind.protocol import Feature
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec, load_spec
+from cluster.emulator.supervisor.inject.faults import Injector
+from cluster.emulator.supervisor.supervision import Supervision
 from cluster.testing.chaos.plan.by_kind import Planner
 from cluster.testing.chaos.plan.planning import plan_test
 from cluster.testing.chaos.plan.request import TestRequest
@@ -23,6 +27,7 @@ from cluster.testing.chaos.scenario.checks import check
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.check.finding import Verdict
+from cluster.testing.profile_lookup import load_profile
 from node.config import NodeSettings
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
@@ -59,8 +64,16 @@ def test_a_kind_declares_only_things_that_exist(kind):
     assert kind.knobs <= KNOBS.keys()
     assert kind.settings <= {one.name for one in fields(NodeSettings)}
     assert kind.features <= set(get_args(Feature))
-    for name in (getattr(kind.code, one.name) for one in fields(Code)):
-        assert ":" not in name or load_code(name)
+    assert issubclass(kind.hooks.supervision_class(), Supervision)
+    assert issubclass(kind.hooks.injector_class(), Injector)
+    assert find_spec(kind.module)
+    assert find_spec(kind.preload)
+    assert load_profile(kind)
+
+
+@every_kind
+def test_a_kind_has_a_load_target_exactly_if_it_has_the_knob_load(kind):
+    assert (type(kind.hooks).load_target is not Hooks.load_target) == ("load" in kind.knobs)
 
 
 @every_kind
@@ -140,16 +153,26 @@ def test_the_kind_that_a_scenario_names_adapts_it_with_its_own_planner(toy, tmp_
         def adapt(self, scenario, _request):
             return scenario.lasting(2 * scenario.seconds)
 
-    profile = replace(load_code(toy.code.profile), planner=Slower())
-    monkeypatch.setattr("raftdeck_kind_toy.PROFILE", profile)
+    profile = replace(load_profile(toy), planner=Slower())
+    monkeypatch.setattr("raftdeck_kind_toy.load_profile", lambda _kind: profile)
     (file := tmp_path / "toy.toml").write_text('title = "t"\nseconds = 3\n[cluster]\nkind = "toy"')
     assert plan_test(TestRequest(scenario=file)).scenario.seconds == 6
+
+
+def test_a_kind_without_a_profile_is_refused_for_tests(toy, monkeypatch):
+    monkeypatch.delattr("raftdeck_kind_toy.load_profile")
+    with pytest.raises(UnsupportedFaultError, match="tests: it is not available"):
+        load_profile(toy)
+    monkeypatch.setattr("raftdeck_kind_toy.load_profile", lambda _kind: None, raising=False)
+    with pytest.raises(UsageError, match="must return a Profile"):
+        load_profile(toy)
 
 
 def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path, monkeypatch):
     (tmp_path / "raftdeck_kind_cut.py").write_text(
         "from cluster.emulator.kind.protocol import NodeKind\n"
-        "KIND = NodeKind(name='cut', title='a cut', verbs=frozenset({'disk-powercut'}))\n"
+        "KIND = NodeKind(name='cut', title='a cut', module='cut', load_hooks=None,"
+        " verbs=frozenset({'disk-powercut'}))\n"
     )
     monkeypatch.syspath_prepend(tmp_path)
     with pytest.raises(UsageError, match='disk-powercut; add "power_loss" to the settings'):

@@ -16,10 +16,10 @@ import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, override
+from typing import TYPE_CHECKING, Final, Literal, override
 
 from cluster.common.arguments import check_seconds
-from cluster.emulator.kind.names import DEFAULT_KIND, load_code, load_kind, shipped_kinds
+from cluster.emulator.kind.names import DEFAULT_KIND, load_kind, shipped_kinds
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status.events import Cause
 from cluster.emulator.status.nodes import ProcessTruth
@@ -31,6 +31,9 @@ from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.faults.fields import WATCH
 from node.system import cluster_time
+
+if TYPE_CHECKING:
+    from cluster.kinds.server.placeholders import Server
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
@@ -85,7 +88,7 @@ class NodeProgram:
     directory must not be able to choose code that raftdeck runs.
     """
 
-    module: str = DEFAULT_KIND.code.module
+    module: str = DEFAULT_KIND.module
     """The module for `python -m`. The default is raftdeck's own node, whose name depends on the installation."""
     paths: tuple[str, ...] = ()
     """Directories that Python searches first for modules."""
@@ -99,9 +102,10 @@ class NodeProgram:
         cls, command: Sequence[str | os.PathLike[str]], *, init_timeout_s: float = INIT_TIMEOUT_S
     ) -> NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
+        from cluster.kinds.program.find import host_options
+
         check_seconds("init_timeout_s", init_timeout_s)
-        code = load_kind("program").code
-        return cls(code.module, options=load_code(code.find)(command, init_timeout_s))
+        return cls(load_kind("program").module, options=host_options(command, init_timeout_s))
 
     @classmethod
     def of_server(
@@ -117,22 +121,25 @@ class NodeProgram:
         `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
         `network` is "proxy" or "packets", and overrides the recipe.
         """
-        code = load_kind("server").code
-        found = cls(code.module, options=load_code(code.find)(server, args, properties, network))
-        return replace(found, kind_name="packets") if found.server.network == "packets" else found
+        from cluster.kinds.server.launch import host_options, server_in
+
+        options = host_options(server, args, properties, network)
+        found = cls(load_kind("server").module, options=options)
+        if server_in(found).network == "packets":
+            return replace(found, kind_name="packets")
+        return found
 
     @property
     def kind(self) -> NodeKind:
         """What these nodes can do. A module that no kind names is a variant of raftdeck's own node."""
         if self.kind_name:
             return load_kind(self.kind_name)
-        return next((x for x in shipped_kinds() if x.code.module == self.module), DEFAULT_KIND)
+        return next((x for x in shipped_kinds() if x.module == self.module), DEFAULT_KIND)
 
     @property
-    def server(self) -> Any:
+    def server(self) -> Server | None:
         """The real server, if this is one; otherwise None."""
-        describe = self.kind.code.describe
-        return load_code(describe)(self) if describe else None
+        return self.kind.hooks.server_of(self)
 
     @property
     def is_guest(self) -> bool:
@@ -142,8 +149,8 @@ class NodeProgram:
     @property
     def shared_module(self) -> str | None:
         """The module that the forker loads. A special node has none, because it may change any import."""
-        code = self.kind.code
-        return None if self.paths or self.module != code.module else code.preload or None
+        kind = self.kind
+        return None if self.paths or self.module != kind.module else kind.preload or None
 
     def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalBackend:
         """Return a home on this machine in which this program runs."""

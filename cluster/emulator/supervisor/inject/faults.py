@@ -23,7 +23,6 @@ from cluster.emulator.faults.fault import DATA_OUTSIDE, ActiveFault
 from cluster.emulator.faults.options import Options
 from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
-from cluster.emulator.kind.names import load_code
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.operations import Operation, Operations, together
@@ -157,7 +156,7 @@ class Faults:
         self._number = 0
         self._with_outside_data: set[int] = set()
         self._rules: list[Rule] = []
-        self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
+        self._injector = operations.spec.kind.hooks.injector_class()(operations)
 
     @property
     def procedures_of_kind(self) -> Mapping[str, Procedure]:

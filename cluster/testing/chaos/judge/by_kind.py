@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.emulator.kind.names import load_profile
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.judge.findings import judge_history, judge_nodes
 from cluster.testing.check.budget import Budget
 from cluster.testing.check.finding import Finding, Judgement
 from cluster.testing.check.history import History
+from cluster.testing.profile_lookup import load_profile
 
 
 class Cause(NamedTuple):
@@ -60,5 +60,4 @@ class Judge:
 
 def judge_of(evidence: Evidence) -> Judge:
     """Return the judge for the nodes of a run."""
-    judge: Judge = load_profile(evidence.scenario.kind).judge
-    return judge
+    return load_profile(evidence.scenario.kind).judge

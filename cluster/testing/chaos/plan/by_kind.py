@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
 from cluster.common.exits import UsageError
-from cluster.emulator.kind.names import load_profile
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.processes import NodeProgram
@@ -13,6 +12,7 @@ from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS
 from cluster.testing.chaos.workloads.catalog import short_name
+from cluster.testing.profile_lookup import load_profile
 
 STRETCH: Final = {"etcd": 2, "kafka": 5}
 """For the scenarios that come with raftdeck: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
@@ -89,8 +89,7 @@ class Setup:
 
 def setup_for(kind: NodeKind) -> Setup:
     """Return the setup of a kind of node. Raises `UnsupportedFaultError`."""
-    setup: Setup = load_profile(kind).setup
-    return setup
+    return load_profile(kind).setup
 
 
 def without_steps(system: str, shape: ScenarioCluster, traffic: Traffic, end: str = "") -> Scenario:

@@ -25,7 +25,7 @@ from cluster.common.exits import CommandError, UnsupportedFaultError, UsageError
 from cluster.common.features import require
 from cluster.common.files.own_client import CLIENT
 from cluster.common.text.command_line import Command
-from cluster.emulator.kind.names import DEFAULT_KIND, load_kind, load_profile
+from cluster.emulator.kind.names import DEFAULT_KIND, load_kind
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.processes import NodeProgram
@@ -45,6 +45,7 @@ from cluster.testing.chaos.scenario.files import load, without_shipped_limits
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.testing.chaos.scenario.traffic import unused_keys
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS
+from cluster.testing.profile_lookup import load_profile
 from node.system.features import lacking, refusal
 
 _OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind", *OF_HARDWARE)
@@ -171,8 +172,7 @@ def _planner_of(request: TestRequest, named: str = "") -> Planner:
         kind = kind.with_client if kind.with_client and _client_in(request.program) else kind
     else:
         kind = load_kind("program" if request.bin else named or DEFAULT_KIND.name)
-    planner: Planner = load_profile(kind).planner
-    return planner
+    return load_profile(kind).planner
 
 
 def _client_in(program: NodeProgram | None) -> bool:

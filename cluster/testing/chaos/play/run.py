@@ -29,7 +29,6 @@ from cluster.common.files.arrivals import (
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.common.files.requests import RequestRecord
 from cluster.common.names import NUMBERED
-from cluster.emulator.kind.names import load_profile
 from cluster.emulator.local import LocalCluster, observe_clients
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.supervisor.control import LateSupervisorError, MessageFeed
@@ -43,6 +42,7 @@ from cluster.testing.chaos.play.player import heal_all
 from cluster.testing.chaos.play.silent_nodes import RefusalWatcher
 from cluster.testing.chaos.workloads.catalog import is_file
 from cluster.testing.check.finding import Finding, Topic, Verdict
+from cluster.testing.profile_lookup import load_profile
 from node.config import BADGER
 from node.system import cluster_time
 from node.system.family import children_of
@@ -110,7 +110,7 @@ class Run(Closing):
     ) -> None:
         """Wait until the cluster is ready, and begin. Without a directory it writes no file. Raises `CommandError`."""
         if inspector is None:
-            of_kind: type[Inspector] = load_profile(evidence.scenario.kind).inspector
+            of_kind = load_profile(evidence.scenario.kind).inspector
             inspector = of_kind(cluster, evidence, prelude_ms=prelude_ms)
         self._inspector = inspector
         self._cluster = cluster

@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from cluster.emulator.kind.names import load_profile
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.report.episodes import Episode
 from cluster.testing.check.finding import Finding
+from cluster.testing.profile_lookup import load_profile
 
 
 class Reporter:
@@ -52,5 +52,4 @@ class Reporter:
 
 def reporter_of(evidence: Evidence) -> Reporter:
     """Return the reporter for the nodes of a run."""
-    reporter: Reporter = load_profile(evidence.scenario.kind).reporter
-    return reporter
+    return load_profile(evidence.scenario.kind).reporter

@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Any, Final, override
 
 from cluster.common.text.plain import printable
-from cluster.emulator.kind.names import load_profile
 from cluster.testing.chaos.evidence.coverage import Coverage
 from cluster.testing.chaos.evidence.exploration import EXPLORE
 from cluster.testing.chaos.evidence.record import Evidence, read_evidence
@@ -37,11 +36,6 @@ class RunResult:
     """Unless the run has passed, the result of `Judge.explain`."""
     coverage: Coverage | None = field(default=None, init=False, repr=False)
     """What the run has exercised. None for a crash test."""
-
-    @property
-    def profile(self) -> Any:
-        """The `Profile` of its kind of node."""
-        return load_profile(self.evidence.scenario.kind)
 
     @property
     def verdict(self) -> Verdict:

@@ -8,7 +8,7 @@ from cluster.common.exits import CommandError, UsageError
 from cluster.common.scenario_terms import NEMESES
 from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.guests import check_fits
-from cluster.emulator.kind.names import load_code, shipped_kinds
+from cluster.emulator.kind.names import shipped_kinds
 from cluster.emulator.knobs.hardware import hardware_of, setting_warnings
 from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.knobs.steps import Tune
@@ -29,6 +29,7 @@ from cluster.testing.chaos.scenario.script import (
 )
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, WORKLOADS, workloads_for
 from cluster.testing.chaos.workloads.catalog import CLIENT_API
+from cluster.testing.profile_lookup import check_for_kind
 
 KEYS_OF_KINDS: Final = {
     "cluster": (
@@ -98,8 +99,7 @@ def check(scenario: Scenario) -> None:
             check_step(Step(do=command), ())
         except CommandError as error:
             raise UsageError(f"mix {str(command)!r}: {error}") from None
-    if further := scenario.kind.code.check_scenario:
-        load_code(further)(scenario)
+    check_for_kind(scenario)
 
 
 def _check_workload_name(traffic: Traffic, server: str) -> None:

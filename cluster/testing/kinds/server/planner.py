@@ -8,7 +8,6 @@ from cluster.common.exits import UsageError
 from cluster.common.files.endpoints import Api
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.kinds.server import WITH_CLIENT
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.find import DEFAULT_NODES
 from cluster.kinds.server.launch import server_in
@@ -102,7 +101,7 @@ def fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster |
     """See `Setup.fit`."""
     name, api = server_of(program, cluster) or ("", None)
     kind_name = cluster.spec.kind_name if cluster else program.kind_name if program else ""
-    if scenario.kind.code.profile == WITH_CLIENT.code.profile:
+    if scenario.kind.uses_client:
         if cluster is not None or program is None or (client := client_of(program)) is None:
             raise UsageError(
                 f"the workload {scenario.workload.kind} needs new servers and your client;"

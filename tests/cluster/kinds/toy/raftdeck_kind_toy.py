@@ -5,13 +5,16 @@ import os
 import time
 import zlib
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import zmq
 
 from cluster.client.types import GetResult, IndefiniteError
-from cluster.emulator.kind.protocol import OF_PROCESSES, Code, NodeKind, Words
+from cluster.emulator.hooks import Hooks
+from cluster.emulator.kind.protocol import OF_PROCESSES, NodeKind, Words
 from cluster.emulator.local import LocalCluster
+from cluster.emulator.supervisor.inject.faults import Injector
+from cluster.emulator.supervisor.supervision import Supervision
 from cluster.testing.chaos.play.clients import Transport
 from cluster.testing.chaos.play.inspector import Inspector
 from cluster.testing.chaos.profiles import Profile
@@ -26,10 +29,31 @@ from node.system.orphans import die_with_parent
 from node.transport.admin import MESSAGE_BYTES_MAX, AdminChannel, Verb, decode_reply, encode_request
 from node.transport.sockets import bind_router
 
+
+class ToyHooks(Hooks):
+    """A toy node is an ordinary process, so the emulator's defaults fit."""
+
+    @override
+    def supervision_class(self) -> type[Supervision]:
+        """Return what the supervisor does for toy nodes."""
+        return Supervision
+
+    @override
+    def injector_class(self) -> type[Injector]:
+        """Return how faults reach toy nodes."""
+        return Injector
+
+
+def load_hooks() -> Hooks:
+    """Return the hooks. A larger kind imports them here, so that its declaration loads fast."""
+    return ToyHooks()
+
+
 KIND = NodeKind(
     name="toy",
     title="a toy",
-    code=Code(module="raftdeck_kind_toy", profile="raftdeck_kind_toy:PROFILE"),
+    module="raftdeck_kind_toy",
+    load_hooks=load_hooks,
     words=Words(nodes="toy nodes"),
     verbs=OF_PROCESSES,
     scenario_keys=frozenset({"keys"}),
@@ -100,7 +124,9 @@ class ToyInspector(Inspector):
         return ToyTransport(self.cluster)
 
 
-PROFILE = Profile(inspector=ToyInspector)
+def load_profile(_kind: NodeKind) -> Profile:
+    """Return what `raftdeck test` needs for toy nodes."""
+    return Profile(inspector=ToyInspector)
 
 
 if __name__ == "__main__":
