@@ -13,8 +13,6 @@ import click
 from cluster.common.exits import UsageError
 from cluster.common.scenario_terms import NEMESES, SECONDS_MAX, LatencyDist
 from cluster.emulator.kind.protocol import OF_HARDWARE
-from cluster.testing.chaos.plan.request import Overrides
-from cluster.testing.chaos.scenario.kinds import GuestKind
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -22,6 +20,7 @@ from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
     from cluster.emulator.supervisor.children.processes import NodeProgram
+    from cluster.testing.chaos.plan.request import Overrides
 
 
 _NAME: Final = r"[A-Za-z][\w.-]*"
@@ -35,6 +34,21 @@ _NEED_BIN_OR_CLIENT: Final = (
 _NEED_BIN: Final = (
     *_NEED_BIN_OR_CLIENT, "latency_ms", "latency_dist", "retries", "log_stderr", "log_net_send", "log_net_recv",
 )  # fmt: skip
+
+
+class _GuestWorkloads(click.Choice[str]):
+    """The workloads for a user's nodes. They are listed at the first use, so that `up` alone loads no test code."""
+
+    def __init__(self) -> None:
+        super().__init__(())
+        del self.choices  # so that `__getattr__` provides them
+
+    def __getattr__(self, name: str) -> tuple[str, ...]:
+        if name != "choices":
+            raise AttributeError(name)
+        from cluster.testing.chaos.workloads import GUEST_WORKLOADS
+
+        return tuple(GUEST_WORKLOADS)
 
 
 def read_concurrency(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
@@ -120,7 +134,7 @@ workload_option: Final = all_of(
     click.option(
         "--workload",
         "-w",
-        type=click.Choice(get_args(GuestKind)),
+        type=_GuestWorkloads(),
         help="With --bin: send these requests, which are not checked. With --client: the requests of the knob `load`. [none; by the methods of the client]",
     ),
     click.option(
@@ -269,6 +283,8 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
 
 def overrides_of(given: Mapping[str, Any]) -> Overrides:
     """Return those options of a verb that replace keys of a scenario."""
+    from cluster.testing.chaos.plan.request import Overrides
+
     values: dict[str, Any] = {}
     for field in fields(Overrides):
         if field.name in OF_HARDWARE:
