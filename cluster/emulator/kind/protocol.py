@@ -9,8 +9,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
-from wal.common.installation import PREFIX
-
 if TYPE_CHECKING:
     from cluster.emulator.hooks import Hooks
 
@@ -131,7 +129,7 @@ class NodeKind:
             return ""
         return self.refused_features.get(feature) or self.not_offered
 
-    def lacks_verb(self, name: str, group: str = f"{PREFIX}node") -> str:
+    def lacks_verb(self, name: str, group: str = "node") -> str:
         """Return why a verb does not work with these nodes; "" if it does."""
         if name in self.verbs:
             return ""

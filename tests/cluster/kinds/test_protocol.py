@@ -1,5 +1,6 @@
 """What the kinds of node declare, and a kind that comes from one file."""
 
+import runpy
 import sys
 from dataclasses import fields, replace
 from importlib.util import find_spec
@@ -74,6 +75,15 @@ def test_a_kind_declares_only_things_that_exist(kind):
 @every_kind
 def test_a_kind_has_a_load_target_exactly_if_it_has_the_knob_load(kind):
     assert (type(kind.hooks).load_target is not Hooks.load_target) == ("load" in kind.knobs)
+
+
+def test_a_verb_without_a_group_gets_the_reason_of_the_group_node(monkeypatch):
+    monkeypatch.setattr("wal.common.installation.PREFIX", "raftdeck.")  # as in an installed wheel
+    installed = runpy.run_path(ROOT / "cluster/emulator/kind/protocol.py")
+    kind = installed["NodeKind"](
+        title="a toy", module="toy", load_hooks=None, refused_verbs={"node": "toys never change"}
+    )
+    assert kind.lacks_verb("add") == "toys never change"
 
 
 @every_kind
