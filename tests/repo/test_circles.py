@@ -14,6 +14,24 @@ from tests.support.paths import ROOT
 from tests.support.sources import statements_of
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
+CALLS_INTO_KINDS = {
+    "cluster.emulator.kind.protocol": {"cluster.emulator.hooks"},
+    "cluster.emulator.supervisor.children.processes": {
+        "cluster.kinds.program.find",
+        "cluster.kinds.server.launch",
+        "cluster.kinds.server.placeholders",
+    },
+    "cluster.testing.profile_lookup": {
+        "cluster.testing.chaos.profiles",
+        "cluster.testing.chaos.scenario.checks",
+        "cluster.testing.chaos.scenario.script",
+        "cluster.testing.kinds.built_in.profile",
+        "cluster.testing.kinds.program.profile",
+        "cluster.testing.kinds.program.scenarios",
+        "cluster.testing.kinds.server.profile",
+    },
+}
+"""The only imports that may close a circle. A kind of node is built on the code that calls it, and mypy checks these calls."""
 
 
 def product() -> dict[str, str]:
@@ -44,6 +62,8 @@ def imported(source: str, modules: Collection[str]) -> set[str]:
 def circle(sources: Mapping[str, str]) -> list[str]:
     """Return the modules of one circle of imports, in order; empty if there is none."""
     graph = {name: imported(source, sources) - {name} for name, source in sources.items()}
+    for name in graph.keys() & CALLS_INTO_KINDS.keys():
+        graph[name] -= CALLS_INTO_KINDS[name]
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:

@@ -9,10 +9,10 @@ import msgspec
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.emulator.faults.guests import check_watchable
+from cluster.emulator.kind.names import load_kind
 from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.switch.support import refusal
-from cluster.kinds.server import KIND
 from cluster.kinds.server.find import find_server, spec_for
 from cluster.kinds.server.placeholders import Server
 from node.config import EntryOption
@@ -39,7 +39,7 @@ def server_in(program: NodeProgram) -> Server:
 def fit_spec(spec: ClusterSpec, program: NodeProgram) -> ClusterSpec:
     """Return the spec of a cluster of a real server. Raises `UsageError`."""
     if spec.power_loss:
-        check_watchable("power-loss mode", KIND)
+        check_watchable("power-loss mode", load_kind("server"))
     server, stored = server_in(program), load_spec(spec.data_dir)
     has_switch = server.network == "packets"
     if stored is not None and stored.server == server.name:  # servers store each other's addresses
