@@ -129,6 +129,8 @@ from cluster.external.maelstrom.client import GuestClient
 from cluster.external.maelstrom.client import NodeDownError
 from cluster.external.maelstrom.rules import Breach
 from cluster.external.maelstrom.rules import Claim
+from cluster.kinds.server.clients.program import ClientProgram
+from cluster.kinds.server.find import MissingServerError
 from cluster.services.sql.warehouse import Warehouse
 from cluster.testing.chaos.play.story import Stage
 from cluster.testing.chaos.report.result import RunResult
@@ -143,8 +145,6 @@ from cluster.testing.check.recorder import HistoryRecorder
 from cluster.testing.fixture import Deck
 from cluster.testing.fixture import VerdictError
 from cluster.testing.fixture import crash_test
-from cluster.kinds.server.clients.program import ClientProgram
-from cluster.kinds.server.find import MissingServerError
 from node.config import Timers
 from node.dlog.catalog import LogSpec
 from node.dlog.catalog import Partition
