@@ -66,7 +66,7 @@ def test_removed_records_leave_a_disk_without_a_free_byte(count: int) -> None:
     node.leave(0)
     node.remove(REMOVED)
     assert node.fs.used() < 7 * MIB
-    assert not node.disk.disk_full
+    assert not node.disk.space.disk_full
     for offset in range(count):
         assert node.storage.batch(KEPT, 1, offset).payload == bytes([offset]) * 100
 
@@ -75,11 +75,11 @@ def test_removed_records_leave_a_disk_without_a_free_byte(count: int) -> None:
 def test_writes_and_repairs_leave_space_to_move_the_records_of_a_segment() -> None:
     node = Node(MIB // 2, 30)
     node.leave(12 * MIB)
-    assert node.disk.disk_full
+    assert node.disk.space.disk_full
     with pytest.raises(RefusalError):
         node.keep(KEPT, 30, MIB)
     node.remove(REMOVED)
-    assert not node.disk.disk_full
+    assert not node.disk.space.disk_full
 
 
 def test_a_node_reports_records_that_it_has_no_space_to_move() -> None:
@@ -89,7 +89,7 @@ def test_a_node_reports_records_that_it_has_no_space_to_move() -> None:
     assert "trim the logs with the oldest records" in node.disk.problem
     node.remove(KEPT)
     assert not node.disk.problem
-    assert not node.disk.disk_full
+    assert not node.disk.space.disk_full
 
 
 def test_a_node_reports_that_a_backup_keeps_its_disk_full() -> None:
@@ -101,4 +101,4 @@ def test_a_node_reports_that_a_backup_keeps_its_disk_full() -> None:
     node.held = False
     node.remove(REMOVED)
     assert not node.disk.problem
-    assert not node.disk.disk_full
+    assert not node.disk.space.disk_full

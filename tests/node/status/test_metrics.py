@@ -78,7 +78,7 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
             "disk",
             "strikes",
         )
-        and spec.type != "tuple[int, ...]"
+        and spec.type != tuple[int, ...]
     }
     assert all(is_dataclass(kind) for kind in SECTIONS.values())
     of_records = {("dlog", name) for name in ("fsyncs", "written_records", "written_bytes")}

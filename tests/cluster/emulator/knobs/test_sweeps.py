@@ -92,7 +92,7 @@ def test_json_and_svg_have_the_spread_and_the_warning():
 
 @pytest.mark.parametrize(("idle_s", "own_s", "load"), [(0, 2, (1, 0)), (0, 0.5, (1, 0.75)), (1, 0, (0.5, 0))])  # fmt: skip
 def test_the_meter_tells_the_cluster_from_other_programs(monkeypatch, idle_s, own_s, load):
-    monkeypatch.setattr(machine, "LOOK_S", 0)
+    monkeypatch.setattr(machine, "READ_INTERVAL_S", 0)
     monkeypatch.setattr(machine, "STALE_S", 1e9)
     monkeypatch.setattr(machine, "_core_times", iter([(5, 10), (5 + idle_s, 12)]).__next__)
     monkeypatch.setattr(machine, "_own_times", iter([{7: 1}, {7: 1 + own_s}]).__next__)

@@ -1,5 +1,6 @@
 """A recording becomes a scenario."""
 
+import errno
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
@@ -162,9 +163,14 @@ def test_each_export_keeps_a_file_that_it_changes(option, tmp_path, capsys):
     assert capsys.readouterr().err.count("out.~1~") == 1
 
 
-def test_an_export_fails_if_no_backup_is_possible(tmp_path, capsys):
+def test_an_export_fails_if_no_backup_is_possible(tmp_path, capsys, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
     record(tmp_path)
-    (path := tmp_path / ("x" * 255)).write_text("mine")
+    (path := tmp_path / "out").write_text("mine")
+    monkeypatch.setattr(type(path), "hardlink_to", refuse)
+    monkeypatch.setattr(type(path), "rename", refuse)
     assert main(["export", str(tmp_path), "--jsonl", str(path)]) == 4
     assert "cannot be written" in " ".join(capsys.readouterr().err.split())
     assert path.read_text() == "mine"
