@@ -18,7 +18,7 @@ BURST_WRITES: Final = 1_000
 """Writes of 1 KiB that a burst sends at once."""
 
 
-def _lead(faults: Faults, fault: Running) -> Operation:
+def _lead(faults: Faults, fault: Running) -> Operation[None]:
     """Move the leadership to the selected node. The proof counts the groups that had another leader."""
     frame = yield from faults.operations.fresh_frame()
     fault.notes += yield from faults.operations.on_each(faults.operations.lead, fault.nodes)
@@ -26,13 +26,13 @@ def _lead(faults: Faults, fault: Running) -> Operation:
     fault.stands = True
 
 
-def _storm(faults: Faults, fault: Running) -> Operation:
+def _storm(faults: Faults, fault: Running) -> Operation[None]:
     """Move the leadership again and again, until the fault ends."""
     fault.stands = True
     yield from storm(fault, faults.operations.fresh_frame, faults.operations.lead)
 
 
-def _churn(faults: Faults, fault: Running) -> Operation:
+def _churn(faults: Faults, fault: Running) -> Operation[None]:
     """Make one membership change after another, until the fault ends."""
     members = faults.members
 
@@ -51,7 +51,7 @@ def _churn(faults: Faults, fault: Running) -> Operation:
     )
 
 
-def _burst(faults: Faults, fault: Running) -> Operation:
+def _burst(faults: Faults, fault: Running) -> Operation[None]:
     """Send compare-and-sets that never match. They fill the log and change no key."""
     from cluster.client.api import Client
     from node.kv.commands import cas
@@ -84,7 +84,7 @@ class BuiltInInjector(Injector):
     }
 
     @override
-    def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
+    def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation[None]:
         """See `Injector`. A node whose descriptors are limited cannot open the file of rules, so the request carries them."""
         process = self._operations.processes.get(node)
         args = {}

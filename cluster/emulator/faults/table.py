@@ -60,7 +60,7 @@ class Action:
     """One verb. `undone_by` names the verb that reverses it; None if there is nothing to reverse.
 
     `applies_to` are the process states in which the verb makes sense. `key` is the second key of the
-    dashboard's chord. A verb without one is only in the command palette. Two verbs
+    dashboard's fault menu. A verb without one is only in the command palette. Two verbs
     may share a key if they never apply to the same node. `effect` says what happens to a node, with the
     signal's name. If `asks` is true, the verb cannot be undone, and the dashboard asks for confirmation.
     """

@@ -22,6 +22,7 @@ from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.declared import DECLARED, declared_named, is_declared_for
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.selectors import (
     NoPartitionLeaderError,
     Selection,
@@ -59,7 +60,7 @@ class Dispatcher:
             hold = ACTIONS_BY_NAME[HOLD]
             faults.begin(Injection(hold, tuple(operations.processes)), procedure_of)
 
-    def _select(self, request: Act, verb: Action) -> Operation:
+    def _select(self, request: Act, verb: Action) -> Operation[tuple[ClusterFrame, Selection]]:
         """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
         operations = self.operations
         deadline = time.monotonic() + operations.supervision.select_s
@@ -194,10 +195,10 @@ class Dispatcher:
         if verb.counts and plan is NO_PLAN:
             for process in (self.operations.processes[node] for node in nodes):
                 if process.alive or verb.group == "file":
-                    process.plan = NO_PLAN
+                    process.end_plan()
         return self.operations.planned({} if plan is NO_PLAN else dict.fromkeys(nodes, plan))
 
-    def _run(self, injection: Injection) -> Operation:
+    def _run(self, injection: Injection) -> Operation[tuple[list[str], int]]:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
         operations = self.operations
         verb = injection.verb
@@ -218,7 +219,8 @@ class Dispatcher:
             case "start":
                 return (yield from operations.on_each(operations.start, nodes)), 0
             case "resume":
-                return (yield from operations.on_each(operations.resume, nodes)), 0
+                yield from operations.on_each(operations.resume, nodes)
+                return [], 0
             case _:
                 return (yield from self._faults.inject(injection, procedure_of))
 

@@ -75,7 +75,7 @@ class EngineChange:
                 f" complete the last change: raftdeck tune --engine {spec.engine}"
             )
 
-    def prepare(self, frame: ClusterFrame) -> Operation:
+    def prepare(self, frame: ClusterFrame) -> Operation[None]:
         """Let the healthy nodes of a frame write new snapshots. Raises `CommandError`."""
         spec = self._operations.spec
         size = sum(part.snapshot.map.item_bytes for part in frame.nodes if part.snapshot)
@@ -91,7 +91,7 @@ class EngineChange:
         except CommandError as error:
             raise CommandError(error.exit_code, f"engine: {error}; nothing was changed") from None
 
-    def _snapshot(self, node: int, group: int) -> Operation:
+    def _snapshot(self, node: int, group: int) -> Operation[None]:
         asked = self._operations.asked
         deadline = time.monotonic() + SNAPSHOT_TIMEOUT_S
         name = self._operations.spec.names(node)
@@ -124,7 +124,7 @@ class EngineChange:
         if next(self._storing, True):
             self._storing = None
 
-    def until_stored(self) -> Operation:
+    def until_stored(self) -> Operation[None]:
         """Wait for `step`. Raises `CommandError`."""
         deadline = time.monotonic() + STORE_TIMEOUT_S
         while (engine := self._operations.spec.engine) != self.stored:
@@ -135,7 +135,7 @@ class EngineChange:
                 )
             yield
 
-    def _store(self, engine: str) -> Operation:
+    def _store(self, engine: str) -> Operation[None]:
         try:
             frame = yield from self._operations.fresh_frame()
             if others := [
@@ -153,7 +153,7 @@ class EngineChange:
             self._problem = str(error)
             yield from sleep(RETRY_S)
 
-    def _begin_ledger(self, group: int) -> Operation:
+    def _begin_ledger(self, group: int) -> Operation[None]:
         """Write the entry, and wait until all nodes have applied it. Raises `CommandError`."""
         operations = self._operations
         leader = operations.observer.newest_frame(os.getpid()).leader(group)

@@ -55,6 +55,10 @@ class EventLog:
         """Return the step that is credited with a node's events now; empty if none is."""
         return self._steps.get(node, "")
 
+    def begin_shutdown(self) -> None:
+        """Record that the whole cluster is stopping, so that the stops of its nodes are not put down to a user."""
+        self.is_shutting_down = True
+
     def add(
         self,
         kind: str,

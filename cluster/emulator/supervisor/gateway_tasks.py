@@ -7,7 +7,7 @@ from cluster.emulator.supervisor.operations import Operation, Operations
 from cluster.emulator.supervisor.protocol import GatewayTask
 
 
-def run_gateway_task(operations: Operations, task: GatewayTask) -> Operation:
+def run_gateway_task(operations: Operations, task: GatewayTask) -> Operation[None]:
     """Run a task, and wait until all gateways have completed it."""
     match task:
         case "drain":

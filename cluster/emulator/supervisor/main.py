@@ -373,7 +373,7 @@ class Supervisor:
         """Begin to stop the cluster. Running operations are given up."""
         if self._leaving is not None:
             return
-        self._events.is_shutting_down = True
+        self._events.begin_shutdown()
         self._events.add("down", f"cluster is shutting down: {why}", cause="system")
         self._control.give_up(self._aftermath)
         self._faults.give_up()

@@ -128,21 +128,21 @@ class Members:
         yield from self._until_caught_up(new)
         return new
 
-    def leave(self, node: int) -> Operation:
+    def leave(self, node: int) -> Operation[str]:
         """Remove a node, and wait until it has ended."""
         self.change(0, (node,))
         yield from self.until_settled(f"n{node} leaves")
         advice = self._warning() or "; delete it if you do not need it"
         return f"its data stays in {self._place(node)}{advice}"
 
-    def replace(self, node: int) -> Operation:
+    def replace(self, node: int) -> Operation[str]:
         """Put a new node in the place of one, in a single change, and wait for it."""
         (new,) = self._change(Joining(learner=node in self.spec.learners), (node,))
         yield from self.until_settled(f"n{new} takes the place of n{node}")
         yield from self._until_caught_up((new,))
         return f"n{new} took the place of n{node}, whose data stays in {self._place(node)}{self._warning()}"
 
-    def promote(self, node: int) -> Operation:
+    def promote(self, node: int) -> Operation[str]:
         """Make a learner a voter, and wait until it votes."""
         self._write(
             replace(
@@ -167,7 +167,7 @@ class Members:
         if options.get("logs") != "stop":
             check_logs(frame, set(self.wanted), set(), len(nodes))
 
-    def _until_caught_up(self, new: tuple[int, ...]) -> Operation:
+    def _until_caught_up(self, new: tuple[int, ...]) -> Operation[None]:
         """Wait until the learners among new nodes have applied what is committed now. Raft does not wait for them."""
         observer = self._operations.observer
         deadline = time.monotonic() + WAIT_S
@@ -267,7 +267,7 @@ class Members:
         if leaving:
             _check_quorum(frame, sorted(left), count if self._voters_of(leaving) else 0, leaving)
 
-    def until_settled(self, what: str) -> Operation:
+    def until_settled(self, what: str) -> Operation[None]:
         """Wait until all groups have the wanted voters. `what` begins the error if that takes too long."""
         deadline = time.monotonic() + WAIT_S
         while not self._settled:
@@ -410,7 +410,7 @@ class Members:
             self._hindrances[node] = hindrance
             self._operations.events.add("hindered", hindrance, cause="system", node=node or None)
 
-    def _retire(self, node: int) -> Operation:
+    def _retire(self, node: int) -> Operation[None]:
         """Stop a node and forget it."""
         process = self._operations.processes[node]
         until = time.monotonic() + LINGER_S

@@ -9,7 +9,7 @@ operations, and `dispatch` chooses among both.
 import contextlib
 import os
 import time
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -25,6 +25,7 @@ from cluster.common.files.sizes import load_allowance_s, reading_allowance_s, wr
 from cluster.emulator.spec import KEEPERS_S, ClusterSpec
 from cluster.emulator.status.elections import TRANSFERS
 from cluster.emulator.status.events import EXITED, Cause
+from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.gateways import Gateways
 from cluster.emulator.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
@@ -37,7 +38,7 @@ from node.exits import NodeExit
 from node.faults.disk import RELEASE_SIGNAL
 from node.limits import EMULATED_DRAIN_NS_MAX
 
-Operation = Generator[None, None, Any]
+type Operation[Result = Any] = Generator[None, None, Result]
 """A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""
 
 FRESH_TIMEOUT_S: Final = 0.25
@@ -85,9 +86,22 @@ class Operations:
             self.spec, self.gateways.run_dir, self.processes, self.events
         )
 
+    def adopt(self, spec: ClusterSpec) -> None:
+        """Use the spec that results from a change of the knobs."""
+        self.spec = spec
+
+    @contextlib.contextmanager
+    def damaging(self, nodes: Collection[int]) -> Iterator[None]:
+        """While the block runs, these nodes count as `damaged`, so that no other fault starts them."""
+        self.damaged.update(nodes)
+        try:
+            yield
+        finally:
+            self.damaged.difference_update(nodes)
+
     # --- observing --------------------------------------------------------------------
 
-    def fresh_frame(self) -> Operation:
+    def fresh_frame(self) -> Operation[ClusterFrame]:
         """Ask every running node, and return a frame when all have answered, or after 250 ms."""
         asked_at = time.monotonic()
         self.observer.poll()
@@ -112,7 +126,7 @@ class Operations:
         is_new = status is None or (status.server is not None and not status.server.ready_ns)
         return is_new and self.processes[node].alive
 
-    def replayed(self) -> Operation:
+    def replayed(self) -> Operation[None]:
         """See `until_replayed`."""
         if self.spec.kind.runs_raft:
             yield from until_replayed(self.fresh_frame, self.observer.groups_of)
@@ -129,11 +143,13 @@ class Operations:
             for node in plans:
                 self._plans.pop(node, None)
 
-    def on_each(self, run: Callable[[int], Operation], nodes: Iterable[int]) -> Operation:
+    def on_each[Result](
+        self, run: Callable[[int], Operation[Result]], nodes: Iterable[int]
+    ) -> Operation[list[Result]]:
         """Run an operation on several nodes at the same time, without those that have left."""
         return (yield from together([run(node) for node in nodes if node in self.processes]))
 
-    def stop_each(self, nodes: Iterable[int]) -> Operation:
+    def stop_each(self, nodes: Iterable[int]) -> Operation[list[None]]:
         """Stop several nodes cleanly. The kind of node may name some that must stop after the others."""
         chosen = [node for node in nodes if node in self.processes]
         if self.spec.broker_session_ms:
@@ -150,7 +166,7 @@ class Operations:
             yield from self.on_each(self._prepare_stop, nodes)
         return (yield from self.on_each(self.restart, nodes))
 
-    def _prepare_stop(self, node: int) -> Operation:
+    def _prepare_stop(self, node: int) -> Operation[None]:
         """Let a Kafka gateway store its records of `acks=1`, before any node stops."""
         process = self.processes[node]
         deadline = time.monotonic() + REPLICATE_S
@@ -162,7 +178,7 @@ class Operations:
 
     # --- one node ---------------------------------------------------------------------
 
-    def kill(self, node: int) -> Operation:
+    def kill(self, node: int) -> Operation[None]:
         """Send SIGKILL, and wait until the process has ended."""
         process = self.processes[node]
         life = process.starts
@@ -171,13 +187,13 @@ class Operations:
             lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
         )
 
-    def stop(self, node: int, plan: Plan = NO_PLAN) -> Operation:
+    def stop(self, node: int, plan: Plan = NO_PLAN) -> Operation[None]:
         """Stop a node cleanly, or with SIGKILL after the stop timeout of the spec."""
         process = self.processes[node]
         life = process.starts
         if self.events.is_shutting_down:
             plan = Plan("stops with the cluster")
-        process.plan = self._plans.get(node, plan)
+        process.begin_plan(self._plans.get(node, plan))
         process.ask_to_stop()
         timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
         # If the whole cluster ends, no node waits for a handover.
@@ -235,7 +251,8 @@ class Operations:
                 f"{self.spec.names(node)} cannot be started: {error.filename}: {error.strerror}; check the disk, its"
                 " free space, and the owner and mode of this path",
             ) from None
-        process.plan = self._plans.get(node, process.plan)
+        if node in self._plans:
+            process.begin_plan(self._plans[node])
         self.observer.forget(node)
         again = f", start {process.starts}" if process.starts > 1 else ""
         where = f"on {process.home.host}" if process.home.host else f"pid {process.pid}"
@@ -307,7 +324,7 @@ class Operations:
         rows = self.observer.groups_of(node) if self.spec.kind.runs_raft else ()
         return {row.group for row in rows if row.role == "leader" and len(row.voters) > 1}
 
-    def _hand_over(self, node: int, groups: set[int]) -> Operation:
+    def _hand_over(self, node: int, groups: set[int]) -> Operation[None]:
         """Stop a leader, and report that when its successors are known. They may win only after its exit."""
         process = self.processes[node]
         plan = self._plans[node]
@@ -329,12 +346,12 @@ class Operations:
             if self._held_ends.pop(node):
                 self._report_turn(process, plan, successors)
 
-    def pause(self, node: int) -> Operation:
+    def pause(self, node: int) -> Operation[None]:
         """Send SIGSTOP, and wait until the kernel shows the process as stopped."""
         self.processes[node].freeze()
         yield from self._until_state(node, ProcessState.FROZEN)
 
-    def resume(self, node: int) -> Operation:
+    def resume(self, node: int) -> Operation[None]:
         """Send SIGCONT, and wait until the kernel shows the process as running."""
         self.processes[node].thaw()
         yield from self._until_state(node, ProcessState.RUNNING)
@@ -343,7 +360,7 @@ class Operations:
         """Let every leader hand over to a node, and wait until that node leads all groups."""
         return (yield from lead(self.spec, node, self.fresh_frame, self.asked))
 
-    def _until_state(self, node: int, state: ProcessState) -> Operation:
+    def _until_state(self, node: int, state: ProcessState) -> Operation[None]:
         process = self.processes[node]
 
         def reached() -> bool:
@@ -360,7 +377,7 @@ class Operations:
 
     # --- requests to one node ---------------------------------------------------------
 
-    def on_disk(self, node: int, args: Mapping[str, Any]) -> Operation:
+    def on_disk(self, node: int, args: Mapping[str, Any]) -> Operation[str]:
         """Tell a node to apply a fault. Return its answer."""
         kind = args["kind"]
         payload = yield from self.asked(node, "fault", args)
@@ -370,7 +387,7 @@ class Operations:
             self.events.add("fault", text, cause="user", node=node)
         return "\n".join(f"{self.spec.names(node)}: {line}" for line in lines)
 
-    def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+    def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation[None]:
         """Send a request, and wait for its answer while the node runs. A frozen node reads it later."""
         process = self.processes.get(node)
         if process is None:
@@ -422,13 +439,13 @@ class Operations:
 
     # --- the whole cluster ------------------------------------------------------------
 
-    def stop_all(self) -> Operation:
+    def stop_all(self) -> Operation[None]:
         """Stop every running node: cleanly if possible, else with SIGKILL. This never fails."""
         alive = [node for node, process in self.processes.items() if process.alive]
         yield from self.stop_each(alive)
 
 
-def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:
+def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation[None]:
     """Wait for a condition. `UnfitEnvironmentError` after the timeout."""
     deadline = time.monotonic() + timeout_s
     while not condition():
@@ -437,32 +454,33 @@ def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Op
         yield
 
 
-def sleep(seconds: float) -> Operation:
+def sleep(seconds: float) -> Operation[None]:
     """Let an operation wait."""
     until = time.monotonic() + seconds
     while time.monotonic() < until:
         yield
 
 
-def together(operations: list[Operation]) -> Operation:
+def together[Result](operations: Sequence[Operation[Result]]) -> Operation[list[Result]]:
     """Run operations at the same time until all have ended. Return their results in the given order.
 
     If operations failed, raise the first error.
     """
     errors: list[CommandError] = []
-    returned: list[Any] = []
-    while operations:
-        for operation in list(operations):
+    results: dict[int, Result] = {}
+    running = dict(enumerate(operations))
+    while running:
+        for place, operation in list(running.items()):
             try:
                 next(operation)
             except StopIteration as end:
-                operations.remove(operation)
-                returned.append(end.value)
+                del running[place]
+                results[place] = end.value
             except CommandError as error:
-                operations.remove(operation)
+                del running[place]
                 errors.append(error)
-        if operations:
+        if running:
             yield
     if errors:
         raise errors[0]
-    return returned
+    return [results[place] for place in sorted(results)]

@@ -205,7 +205,10 @@ class Mark(Request[_Event], frozen=True, tag="mark"):
 
 
 class Act(Request[ActionResult], frozen=True, tag="act"):
-    """Applies a verb of `cluster.emulator.faults.table` to the selected nodes."""
+    """Applies a verb of `cluster.emulator.faults.table` to the selected nodes.
+
+    `Dispatcher.act` serves it, and `inject.procedures.procedure_of` has the code of each verb.
+    """
 
     action: Text
     selector: Text

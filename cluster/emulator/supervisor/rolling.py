@@ -47,7 +47,7 @@ class RollingRestarts:
         self._progress: dict[int, RollProgress] = {}
         """By the pid of the caller, while its request lasts. So nobody stops another's rolling restart."""
 
-    def restart(self, nodes: tuple[int, ...], request: Act) -> Operation:
+    def restart(self, nodes: tuple[int, ...], request: Act) -> Operation[list[str]]:
         """Carry out `node restart --rolling`. Return lines for the user."""
         self.refuse_if_running()
         with self.running(), self.followed(request.caller) as progress:
@@ -104,7 +104,7 @@ def restart_again(dispatcher: Dispatcher, nodes: Collection[int], by: str) -> Op
     return sorted(left)
 
 
-def _may_restart(operations: Operations, node: int) -> Operation:
+def _may_restart(operations: Operations, node: int) -> Operation[bool]:
     """Tell whether a node is down, or all others are healthy. Wait for those that run."""
     processes = operations.processes
     if node not in processes or not processes[node].alive:
@@ -119,7 +119,7 @@ def _may_restart(operations: Operations, node: int) -> Operation:
     return True
 
 
-def restart(dispatcher: Dispatcher, node: int, by: str, turn: str = "") -> Operation:
+def restart(dispatcher: Dispatcher, node: int, by: str, turn: str = "") -> Operation[None]:
     """Restart one node for the step `by`."""
     name = dispatcher.operations.spec.names(node)
     yield from dispatcher.act(Act("restart", name, step=by, turn=turn))
@@ -131,7 +131,7 @@ def roll(
     by: str,
     before: Callable[[int], object] = lambda _: None,
     progress: RollProgress | None = None,
-) -> Operation:
+) -> Operation[list[str]]:
     """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
 
     `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
@@ -186,7 +186,9 @@ def roll(
     return [f"restarted one by one: {', '.join(map(names, done))}"]
 
 
-def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] = ()) -> Operation:
+def until_healthy(
+    operations: Operations, but: int = 0, spared: Collection[int] = ()
+) -> Operation[None]:
     """Wait until all other nodes are healthy and have caught up in every group. Raises `UnavailableError`."""
     began = gained_at = time.monotonic()
     trailing: set[tuple[int, int]] | None = None

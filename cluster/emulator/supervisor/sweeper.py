@@ -154,7 +154,7 @@ class Sweeper:
     def _update(self, **fields: Any) -> None:
         self._sweeps[-1] = replace(self._sweeps[-1], **fields)
 
-    def _run(self, sweep: Sweep) -> Operation:
+    def _run(self, sweep: Sweep) -> Operation[None]:
         problems = []
         try:
             self._troubles = _troubles((yield from self._operations.fresh_frame()))
@@ -168,7 +168,7 @@ class Sweeper:
             problems.append(why)
         self._update(state="ended", problem="; ".join(problems))
 
-    def _tune(self, changes: Changes) -> Operation:
+    def _tune(self, changes: Changes) -> Operation[None]:
         """New members need the writes of all earlier turns, which would take minutes through a slow NIC."""
         knobs = self._tuner.knobs if "nodes" in changes else None
         if knobs and (knobs.disk or knobs.nic) and int(changes["nodes"]) > knobs.nodes:
@@ -177,7 +177,7 @@ class Sweeper:
             changes = {"load": knobs.load and not self._keeps_load_off, **changes}
         yield from self._apply(changes)
 
-    def _apply(self, changes: Changes) -> Operation:
+    def _apply(self, changes: Changes) -> Operation[None]:
         """The user has confirmed every value, and the earlier ones were in force."""
         if not changes:
             return
@@ -258,7 +258,7 @@ class Sweeper:
             return (yield from self._measure_steadily(value, knobs))
         return _turn_of(value, (yield from self._watch(knobs, LOAD_WINDOW_S)))
 
-    def _drain(self) -> Operation:
+    def _drain(self) -> Operation[None]:
         """Switch the load off, so that a turn does not inherit the queue of an overload."""
         yield from self._tune({"load": False})
         deadline = time.monotonic() + WRITES_TIMEOUT_S
@@ -271,6 +271,7 @@ class Sweeper:
     def _measure_steadily(self, value: Value, knobs: Knobs) -> Operation:
         """Measure two halves of at least three latencies each, and go on while their rates differ."""
         last = (yield from self._watch(knobs, LOAD_WINDOW_S))[-1]
+        assert last.load is not None, "the sweep has switched the load on"
         latency_s = (
             (last.load.p50_ms or 1000 * SETTLE_S_MAX) / 1000 if knobs.read_percent < 100 else 0
         )
@@ -290,10 +291,11 @@ class Sweeper:
                 break
         frames = older + newer
         turn = _turn_of(value, [*frames[:-1], replace(frames[-1], load=_averaged(frames))])
-        allowed = frames[-1].emulation.allowed_bytes_per_s
+        emulation = frames[-1].emulation
+        allowed = emulation.allowed_bytes_per_s if emulation else None
         return replace(turn, allowed_mb_per_s=allowed and allowed / 1e6, is_steady=is_steady)
 
-    def _until_writing(self, knobs: Knobs) -> Operation:
+    def _until_writing(self, knobs: Knobs) -> Operation[None]:
         """Wait until new writes are acknowledged, or new reads are answered."""
         deadline = time.monotonic() + WRITES_TIMEOUT_S
         acked = None
@@ -308,7 +310,7 @@ class Sweeper:
                 raise UnavailableError(f"no write succeeded for {WRITES_TIMEOUT_S:.0f} s; {why}")
             yield from sleep(POLL_S / 2)
 
-    def _watch(self, knobs: Knobs, seconds: float) -> Operation:
+    def _watch(self, knobs: Knobs, seconds: float) -> Operation[list[ClusterFrame]]:
         """Return the frames of some time."""
         end = time.monotonic() + seconds
         frames = []
@@ -317,7 +319,7 @@ class Sweeper:
             frames.append((yield from self._poll(knobs)))
         return frames
 
-    def _poll(self, knobs: Knobs, frozen: int | None = None) -> Operation:
+    def _poll(self, knobs: Knobs, frozen: int | None = None) -> Operation[ClusterFrame]:
         """Return a frame. Raises `CommandError` if something else than the sweep has changed the cluster."""
         frame = yield from self._operations.fresh_frame()
         if self._shall_stop:

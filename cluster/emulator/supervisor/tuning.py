@@ -179,7 +179,7 @@ class Tuning:
             **({"disk": "", "nic": ""} if self._are_limits_lifted else {}),
         }
 
-    def without_limits(self, operation: Operation) -> Operation:
+    def without_limits(self, operation: Operation) -> Operation[None]:
         """See `Tuner`. The stored hardware stays, so a cluster that goes down meanwhile keeps it."""
         text = "disks and NICs have no limits while the sweep adds nodes"
         self._operations.events.add("doubt", text, cause="system")
@@ -308,7 +308,7 @@ class Tuning:
             raise UnsupportedFaultError("value size: your client decides what a write stores")
         return changes
 
-    def apply(self, request: Tune, progress: RollProgress | None = None) -> Operation:
+    def apply(self, request: Tune, progress: RollProgress | None = None) -> Operation[None]:
         """Make a change for a user or for a sweep."""
         changes = self._read(request.options)
         progress = progress or RollProgress()
@@ -348,7 +348,7 @@ class Tuning:
             yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
         yield from self._until_in_force(changes, after)
 
-    def _until_in_force(self, changes: Changes, after: Knobs) -> Operation:
+    def _until_in_force(self, changes: Changes, after: Knobs) -> Operation[None]:
         """Wait for the effects that take longer than the delivery of the settings."""
         if "engine" in changes:
             yield from self._engines.until_stored()
@@ -366,7 +366,7 @@ class Tuning:
         if any(KNOBS[name].part == "records" for name in changes):
             yield from self._until_log_is_made()
 
-    def _until_log_is_made(self) -> Operation:
+    def _until_log_is_made(self) -> Operation[None]:
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
         while not self._load.has_layout(self._knobs):
             if time.monotonic() > deadline:
@@ -402,7 +402,7 @@ class Tuning:
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
         """Make knobs the ones with which nodes start, and which frames show."""
-        self._operations.spec = self._spec_of(after)  # it compares them with the earlier knobs
+        self._operations.adopt(self._spec_of(after))  # it compares them with the earlier knobs
         self._knobs = after
         self._leader_nodes = leader_nodes(after, self._members.wanted)
         if after.read_mode != before.read_mode:
@@ -443,7 +443,7 @@ class Tuning:
 
     # --- running nodes ----------------------------------------------------------------
 
-    def _tell_nodes(self, after_s: float) -> Operation:
+    def _tell_nodes(self, after_s: float) -> Operation[None]:
         """Send the settings to all processes, and wait for those that are not frozen."""
         processes = self._operations.processes
         deadline = time.monotonic() + DELIVERY_TIMEOUT_S
@@ -471,7 +471,7 @@ class Tuning:
                 )
             yield
 
-    def _deliver(self, node: int, after_s: float) -> Operation:
+    def _deliver(self, node: int, after_s: float) -> Operation[None]:
         yield from sleep(after_s)
         if (process := self._operations.processes.get(node)) is None:
             return
@@ -493,7 +493,7 @@ class Tuning:
 
     # --- changing the pace (`node.runtime.timers`) ----------------------------------------------
 
-    def _finish_pacing(self) -> Operation:
+    def _finish_pacing(self) -> Operation[None]:
         """Make the second step when all nodes that run have made the first. It goes on without the command."""
         while self._rolls.is_running or self._deliveries.keys() - self._nodes_in(
             ProcessState.FROZEN
@@ -509,7 +509,7 @@ class Tuning:
         while self._deliveries.keys() - self._nodes_in(ProcessState.FROZEN):
             yield
 
-    def _until_paced(self) -> Operation:
+    def _until_paced(self) -> Operation[None]:
         deadline = time.monotonic() + 2 * DELIVERY_TIMEOUT_S
         while self._pacing is not None:
             if time.monotonic() > deadline:
@@ -518,7 +518,7 @@ class Tuning:
 
     # --- switching syncs on -----------------------------------------------------------
 
-    def _until_durable(self) -> Operation:
+    def _until_durable(self) -> Operation[None]:
         """Wait until frames say that the cluster is durable. Raises `CommandError`."""
         deadline = time.monotonic() + DELIVERY_TIMEOUT_S
         while self._has_unsynced:
@@ -533,7 +533,7 @@ class Tuning:
                 )
             yield
 
-    def _until_quorum_has_writes(self) -> Operation:
+    def _until_quorum_has_writes(self) -> Operation[None]:
         """All living nodes have synced. But one that has ended may have left a write without its quorum."""
         operations = self._operations
         if not operations.spec.kind.runs_raft or not self._may_lack_copies():
@@ -577,7 +577,7 @@ class Tuning:
         after = self._spec_of(self._changed(changes))
         return bool(restart_reasons(self._operations.spec, after))
 
-    def _prepare_engine(self, changes: Changes, request: Tune) -> Operation:
+    def _prepare_engine(self, changes: Changes, request: Tune) -> Operation[None]:
         """Refuse what cannot work before any node writes a snapshot. A rolling restart refuses the change later."""
         self._checked(changes, request)
         yield from self._let_nodes_recover()
@@ -586,7 +586,7 @@ class Tuning:
             check_restart(frame, ["engine"], is_confirmed=request.restart)
             yield from self._engines.prepare(frame)
 
-    def _let_nodes_recover(self) -> Operation:
+    def _let_nodes_recover(self) -> Operation[None]:
         """Wait for nodes that are unhealthy only for a moment, as after an election or a start."""
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
         while not self._rolls.is_running and time.monotonic() < deadline:
@@ -595,7 +595,7 @@ class Tuning:
                 return
             yield from sleep(POLL_S)
 
-    def _restart_or_undo(self, before: Knobs, by: str, progress: RollProgress) -> Operation:
+    def _restart_or_undo(self, before: Knobs, by: str, progress: RollProgress) -> Operation[None]:
         """Restart the nodes one by one, the leader last. If that fails, return to the earlier settings."""
         processes = self._operations.processes
         untouched = {node: process.starts for node, process in processes.items()}

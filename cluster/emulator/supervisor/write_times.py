@@ -108,7 +108,7 @@ class WriteTimes:
                 self._shortest = self._shortest.after(write.path)
         return wanted
 
-    def _ask(self, node: int) -> Operation:
+    def _ask(self, node: int) -> Operation[None]:
         try:
             answer = yield from self._operations.asked(node, "traces", {"stride": self._stride})
             traces = msgspec.convert(answer, list[Trace], str_keys=True)

@@ -185,7 +185,8 @@ def explain(action: Action) -> str:
         for heading, words in _BY_API.get(name, {"is one of": OPTIONS[name].words}).items()
     ]
     arguments = "".join(f"\n\n{heading}: {', '.join(words)}" for heading, words in lists)
-    arguments += f"\n\nNAME: {OPTIONS['name'].help}" if action.name == DECLARED else ""
+    if action.name == DECLARED:
+        arguments += f"\n\nNAME: {OPTIONS['name'].help}"
     return (
         f"{action.help}{undo}{arguments}\n\n"
         "\b\n"

@@ -254,6 +254,10 @@ class NodeProcess:
         self.home.spawn()
         self._begin_incarnation()
 
+    def begin_plan(self, plan: Plan) -> None:
+        """Record which planned work the next stop or start of this node belongs to."""
+        self.plan = plan
+
     def end_plan(self) -> None:
         """Record that the planned work on this node is finished."""
         self.plan = NO_PLAN

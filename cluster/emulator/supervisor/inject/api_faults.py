@@ -26,7 +26,7 @@ _NOTES_MAX: Final = 4
 """A proof names so many of the partitions that have moved."""
 
 
-def compact(faults: Faults, fault: Running) -> Operation:
+def compact(faults: Faults, fault: Running) -> Operation[None]:
     """The watches get nothing from now on. Compact what they miss, and then tell the gateways the revision."""
     if "for_ms" in fault.given:
         yield from fault.hold()
@@ -56,7 +56,7 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
     return revision
 
 
-def expire_leases(faults: Faults, fault: Running) -> Operation:
+def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
     """Revoke leases, which is what etcd's leader does when they expire."""
     key = str(fault.given.get("key", "")).encode()
     place = fault.option("lease")
@@ -97,7 +97,7 @@ def _leases_of_keys(store: Store, prefix: bytes) -> list[int]:
     return list(dict.fromkeys(item.lease for item in oldest_first if item.lease))
 
 
-def rebalance(faults: Faults, fault: Running) -> Operation:
+def rebalance(faults: Faults, fault: Running) -> Operation[None]:
     """End the generations of groups. The verb does not wait for the members, which its caller may have to poll."""
 
     def force(admin: Admin) -> int:
@@ -109,7 +109,7 @@ def rebalance(faults: Faults, fault: Running) -> Operation:
     fault.struck((yield from _as_admin(faults, fault, force)))
 
 
-def expire_transactions(faults: Faults, fault: Running) -> Operation:
+def expire_transactions(faults: Faults, fault: Running) -> Operation[None]:
     """Do now what a coordinator does after `transaction.timeout.ms`."""
     name = str(fault.given["id"]) if "id" in fault.given else None
 
@@ -119,7 +119,7 @@ def expire_transactions(faults: Faults, fault: Running) -> Operation:
     fault.struck((yield from _as_admin(faults, fault, expire)))
 
 
-def move_leaders(faults: Faults, fault: Running) -> Operation:
+def move_leaders(faults: Faults, fault: Running) -> Operation[None]:
     """Give the partitions other leaders until the fault ends. Only a replica that is in sync can lead."""
     operations = faults.operations
     draws = random.Random(fault.seed)
@@ -150,7 +150,7 @@ def move_leaders(faults: Faults, fault: Running) -> Operation:
     yield from _publish_roles(operations)
 
 
-def move_coordinators(faults: Faults, fault: Running) -> Operation:
+def move_coordinators(faults: Faults, fault: Running) -> Operation[None]:
     """Let the other brokers coordinate all groups and transactional ids until the fault ends."""
     operations = faults.operations
     able = set((yield from operations.fresh_frame()).able_brokers())
@@ -168,7 +168,7 @@ def move_coordinators(faults: Faults, fault: Running) -> Operation:
     yield from _publish_roles(operations)
 
 
-def _publish_roles(operations: Operations) -> Operation:
+def _publish_roles(operations: Operations) -> Operation[None]:
     operations.gateways.see((yield from operations.fresh_frame()))
     yield from operations.gateways.settle()
 

@@ -56,7 +56,7 @@ def matching(held: Sequence[Held], senders: Sequence[int], given: Options) -> li
     )
 
 
-def pass_on(faults: Faults, fault: Running) -> Operation:
+def pass_on(faults: Faults, fault: Running) -> Operation[None]:
     """Deliver, drop or copy messages. Nothing happens unless enough of them match."""
     word = fault.verb.word
     wanted = fault.option("how_many")
@@ -88,7 +88,7 @@ def pass_on(faults: Faults, fault: Running) -> Operation:
         fault.notes.append(f"{len(found) - len(able)} stay held, because their receivers are down")
 
 
-def time_out(faults: Faults, fault: Running) -> Operation:
+def time_out(faults: Faults, fault: Running) -> Operation[None]:
     """Let the timers of nodes expire. A node first keeps a promise that a lease may rely on."""
     spec = faults.operations.spec
     deadline = time.monotonic() + spec.timers.election_ms_min / 1000 + MATCH_S
@@ -108,7 +108,7 @@ def time_out(faults: Faults, fault: Running) -> Operation:
         faults.operations.events.add("fault", f"timeout: {text}", cause="user", node=node)
 
 
-def step(faults: Faults, fault: Running) -> Operation:
+def step(faults: Faults, fault: Running) -> Operation[None]:
     """Deliver all held messages of the nodes. If there is none, let their timers run until the first expires."""
     if not any(active.action == HOLD for active in faults.standing()):
         raise OperationFailedError("net step: nothing is held; first: raftdeck net hold all")
@@ -124,7 +124,7 @@ def step(faults: Faults, fault: Running) -> Operation:
     yield from fault.pause(_REPLY_S)
 
 
-def _run_timers(faults: Faults, fault: Running) -> Operation:
+def _run_timers(faults: Faults, fault: Running) -> Operation[None]:
     """Move all held timers on by the same time, until one has an effect. A promise can delay that."""
     deadline = time.monotonic() + faults.operations.spec.timers.election_ms_min / 1000 + MATCH_S
     while time.monotonic() < deadline:

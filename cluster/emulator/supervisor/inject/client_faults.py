@@ -16,7 +16,7 @@ _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
 """This error says that the batch is in the log, so `client fail` applies the request too."""
 
 
-def at_the_gateways(faults: Faults, fault: Running) -> Operation:
+def at_the_gateways(faults: Faults, fault: Running) -> Operation[None]:
     """Run any fault of the group `client`."""
     rule = _rule(faults, fault)
     tally = Tally(faults.run_dir, fault.number, rule.times)
@@ -83,7 +83,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
     )
 
 
-def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
+def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation[None]:
     """Give the gateways the rule, and take it back at the end. They apply a verb without a duration at once."""
     try:
         fault.notes += yield from faults.publish_client_rules()

@@ -46,7 +46,7 @@ _WHOLE: Final = {"wipe": "is empty", "swap": "is the other node's", "rollback": 
 _FILES_NAMED_MAX: Final = 3
 
 
-def damage_files(faults: Faults, fault: Running) -> Operation:
+def damage_files(faults: Faults, fault: Running) -> Operation[None]:
     """The procedure of a fault of files."""
     operations = faults.operations
     if fault.verb.word == "swap" and len(fault.nodes) != 2:
@@ -67,7 +67,7 @@ def damage_files(faults: Faults, fault: Running) -> Operation:
         raise failure
 
 
-def _strike(operations: Operations, fault: Running) -> Operation:
+def _strike(operations: Operations, fault: Running) -> Operation[None]:
     kind = fault.verb.word
     directories = [operations.spec.node_dir(node) for node in fault.nodes]
     own = set()
@@ -106,7 +106,7 @@ def _strike(operations: Operations, fault: Running) -> Operation:
     fault.is_repairable = len(own) == len(fault.nodes)
 
 
-def wipe(operations: Operations, node: int, *names: str) -> Operation:
+def wipe(operations: Operations, node: int, *names: str) -> Operation[None]:
     """Replace the directory of a stopped node for good, by a copy without `names`. Raises OSError."""
     directory = operations.spec.node_dir(node)
     operations.damaged.add(node)
@@ -151,7 +151,7 @@ def flip_own_files(fault: Running, node: int, root: Path) -> str:
     return f"{name}: {_listed(texts)}"
 
 
-def _try_start(operations: Operations, fault: Running, node: int) -> Operation:
+def _try_start(operations: Operations, fault: Running, node: int) -> Operation[None]:
     try:
         yield from operations.start(node)
     except CommandError as error:

@@ -13,7 +13,7 @@ import random
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final
@@ -147,7 +147,7 @@ class Faults:
         self.operations = operations
         self.members = members
         self.run_dir = run_dir
-        self.cutting: set[int] = set()
+        self._cutting: set[int] = set()
         """The nodes whose own files are losing their power just now."""
         self.lasting: set[tuple[int, str]] = set()
         """The declared faults without an end that were proved, as node and name."""
@@ -162,6 +162,16 @@ class Faults:
     def procedures_of_kind(self) -> Mapping[str, Procedure]:
         """The procedures that the kind of node adds or replaces, by the name of a verb or of its group."""
         return self._injector.procedures
+
+    @contextlib.contextmanager
+    def cutting_files(self, nodes: set[int]) -> Iterator[None]:
+        """While the block cuts the files of these nodes, no other fault may start them."""
+        self._cutting |= nodes
+        try:
+            with self.operations.damaging(nodes):
+                yield
+        finally:
+            self._cutting -= nodes
 
     def standing(self) -> tuple[FaultTruth, ...]:
         """Return the faults that have not ended."""
@@ -184,7 +194,9 @@ class Faults:
         faults = (fault for fault, _ in self._running.values())
         return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
 
-    def inject(self, injection: Injection, procedure_of: ProcedureChoice) -> Operation:
+    def inject(
+        self, injection: Injection, procedure_of: ProcedureChoice
+    ) -> Operation[tuple[list[str], int]]:
         """Begin a fault and wait until it is in effect. Return lines for the user, and its number."""
         if len(self._running) >= STANDING_MAX:
             raise OperationFailedError(
@@ -285,7 +297,7 @@ class Faults:
         if fault.stands or fault.strikes:
             self._ended.append(self._truth(fault))
 
-    def heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation:
+    def heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation[list[str]]:
         """End the faults that name one of the nodes. `node heal` ends those of every group."""
         is_all = set(nodes) == set(self.operations.processes)
         ending = [
@@ -304,7 +316,7 @@ class Faults:
         (proof,) = yield from self._end([self._running[number][0]])
         return str(proof)
 
-    def _end(self, ending: list[Running]) -> Operation:
+    def _end(self, ending: list[Running]) -> Operation[list[str]]:
         for fault in ending:
             fault.healed = True
         timeout_s = heal_timeout_s(self.operations.spec.start_timeout_ms)
@@ -414,7 +426,7 @@ class Faults:
     def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
         """Start the nodes that are down, unless something else has taken them over meanwhile."""
         operations = self.operations
-        while any(node in self.cutting for node in lives):
+        while any(node in self._cutting for node in lives):
             yield
         down = [
             node

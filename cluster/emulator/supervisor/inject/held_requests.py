@@ -31,7 +31,7 @@ def event_of(fault: Running) -> Action:
     return next(action for action in ACTIONS if action.word == fault.given["event"])
 
 
-def before(faults: Faults, fault: Running) -> Operation:
+def before(faults: Faults, fault: Running) -> Operation[None]:
     """Wait until a gateway holds the request, and begin the other fault."""
     node = yield from _await_hold(fault)
     if node is None:
@@ -58,7 +58,7 @@ def before(faults: Faults, fault: Running) -> Operation:
             yield from _run(faults, fault, event, everyone, {})
 
 
-def pause(faults: Faults, fault: Running) -> Operation:
+def pause(faults: Faults, fault: Running) -> Operation[None]:
     """Wait until a gateway holds the reply, let leases expire, and give the other clients their turn."""
     if (yield from _await_hold(fault)) is not None:
         yield from _expire_leases(faults, fault)
@@ -88,7 +88,7 @@ def _is_of_etcd(fault: Running) -> bool:
     return fault.client_rule is not None and fault.client_rule.api == "etcd"
 
 
-def _place_leader(faults: Faults, fault: Running, node: int) -> Operation:
+def _place_leader(faults: Faults, fault: Running, node: int) -> Operation[None]:
     """Make etcd's member the leader, so that its loss needs an election. With `--brief`, make it a follower."""
     frame = yield from faults.operations.fresh_frame()
     leader = frame.leader()
@@ -102,7 +102,7 @@ def _place_leader(faults: Faults, fault: Running, node: int) -> Operation:
         yield from _run(faults, fault, ACTIONS_BY_NAME["lead"], (wanted,), {})
 
 
-def _kill(faults: Faults, fault: Running, node: int) -> Operation:
+def _kill(faults: Faults, fault: Running, node: int) -> Operation[None]:
     if _is_of_etcd(fault):
         yield from _place_leader(faults, fault, node)
     yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": DOWN_MS})
@@ -110,7 +110,7 @@ def _kill(faults: Faults, fault: Running, node: int) -> Operation:
         faults.operations.observer.controller.expire_sessions(time.monotonic())
 
 
-def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
+def _isolate(faults: Faults, fault: Running, node: int) -> Operation[None]:
     operations = faults.operations
     spec = faults.operations.spec
     if _is_of_etcd(fault):
@@ -130,7 +130,7 @@ def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
         operations.observer.controller.expire_sessions(time.monotonic())
 
 
-def _compact_behind(faults: Faults, fault: Running) -> Operation:
+def _compact_behind(faults: Faults, fault: Running) -> Operation[None]:
     """Hold the watches back, let the request go on, and compact when it has ended. So the watches miss it."""
     everyone = tuple(faults.operations.processes)
     others = Tally.of_others(faults.run_dir, fault.number)
@@ -144,14 +144,14 @@ def _compact_behind(faults: Faults, fault: Running) -> Operation:
         yield from faults.end(number)
 
 
-def _expire_leases(faults: Faults, fault: Running) -> Operation:
+def _expire_leases(faults: Faults, fault: Running) -> Operation[None]:
     verb = ACTIONS_BY_NAME["client-expire-lease"]
     everyone = tuple(faults.operations.processes)
     yield from _run(faults, fault, verb, everyone, _passed_on(fault, "lease"))
     yield from _let_others_act(faults, fault)
 
 
-def _let_others_act(faults: Faults, fault: Running) -> Operation:
+def _let_others_act(faults: Faults, fault: Running) -> Operation[None]:
     """Wait until the other clients have done what the end of a lease lets them do.
 
     A server cannot see a client that sleeps, so the wait ends when no request has come or ended for `--quiet`. Once

@@ -64,27 +64,27 @@ def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
 # --- processes --------------------------------------------------------------------------
 
 
-def _once(fault: Running, operation: Operation) -> Operation:
+def _once(fault: Running, operation: Operation) -> Operation[None]:
     """Run an operation on the nodes of a fault, and keep its notes."""
     notes = yield from operation
     fault.notes += filter(None, notes)
     fault.struck(len(fault.nodes))
 
 
-def _kill(faults: Faults, fault: Running) -> Operation:
+def _kill(faults: Faults, fault: Running) -> Operation[None]:
     operations = faults.operations
     lives = faults.lives(fault)
     yield from _once(fault, operations.on_each(operations.kill, fault.nodes))
     yield from _start_when_over(faults, fault, lives)
 
 
-def _stop(faults: Faults, fault: Running) -> Operation:
+def _stop(faults: Faults, fault: Running) -> Operation[None]:
     lives = faults.lives(fault)
     yield from _once(fault, faults.operations.stop_each(fault.nodes))
     yield from _start_when_over(faults, fault, lives)
 
 
-def _cut_power(faults: Faults, fault: Running) -> Operation:
+def _cut_power(faults: Faults, fault: Running) -> Operation[None]:
     lives = faults.lives(fault)
     args = _disk_request(faults, fault)
     living = {node: life for node, life in lives.items() if faults.operations.processes[node].alive}
@@ -94,7 +94,7 @@ def _cut_power(faults: Faults, fault: Running) -> Operation:
     yield from _start_when_over(faults, fault, living or lives)
 
 
-def _start_when_over(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
+def _start_when_over(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
     """Keep nodes down until the fault is over, or until something else has started them all."""
     fault.last_from(time.monotonic_ns())
     yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
@@ -121,7 +121,7 @@ def _promote(faults: Faults, fault: Running) -> Operation:
     return _once(fault, faults.operations.on_each(faults.members.promote, fault.nodes))
 
 
-def _pause(faults: Faults, fault: Running) -> Operation:
+def _pause(faults: Faults, fault: Running) -> Operation[None]:
     operations = faults.operations
     frozen = _processes(faults, fault)
 
@@ -141,7 +141,7 @@ def _pause(faults: Faults, fault: Running) -> Operation:
         yield from operations.on_each(operations.resume, [process.node for process in frozen])
 
 
-def _throttle(faults: Faults, fault: Running) -> Operation:
+def _throttle(faults: Faults, fault: Running) -> Operation[None]:
     fault.stands = True
     running_s = THROTTLE_S * fault.option("share") / 100
     while not fault.is_over:
@@ -153,7 +153,7 @@ def _throttle(faults: Faults, fault: Running) -> Operation:
         yield from fault.pause(running_s)
 
 
-def _crashloop(faults: Faults, fault: Running) -> Operation:
+def _crashloop(faults: Faults, fault: Running) -> Operation[None]:
     draws = Stream(fault.seed, "crashloop")
     while not fault.is_over:
         lives = {
@@ -166,7 +166,7 @@ def _crashloop(faults: Faults, fault: Running) -> Operation:
         yield from fault.pause(draws.below(2 * fault.option("every_ms")) / 1000)
 
 
-def _shortage(faults: Faults, fault: Running) -> Operation:
+def _shortage(faults: Faults, fault: Running) -> Operation[None]:
     """Let the kernel refuse all further descriptors, or all further memory."""
     kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
     lives = faults.lives(fault)
@@ -194,7 +194,7 @@ def _shortage(faults: Faults, fault: Running) -> Operation:
     yield from _revive_crashed(faults, fault, lives)
 
 
-def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
+def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
     crashed = [
         process.node
         for process in _processes(faults, fault)
@@ -206,7 +206,7 @@ def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) ->
 # --- links and clocks -------------------------------------------------------------------
 
 
-def _rules(faults: Faults, fault: Running) -> Operation:
+def _rules(faults: Faults, fault: Running) -> Operation[None]:
     members = list(faults.operations.processes)
     if not any(rule.links or rule.clocks for rule in fault.rules(members)):
         raise UsageError(
@@ -216,7 +216,7 @@ def _rules(faults: Faults, fault: Running) -> Operation:
     yield from faults.announced(fault, _keep_rules(faults, fault))
 
 
-def _keep_rules(faults: Faults, fault: Running) -> Operation:
+def _keep_rules(faults: Faults, fault: Running) -> Operation[None]:
     processes = faults.operations.processes
     members: list[int] = []
     while not fault.is_over:
@@ -252,7 +252,7 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
 
 
-def _flip(faults: Faults, fault: Running) -> Operation:
+def _flip(faults: Faults, fault: Running) -> Operation[None]:
     operations = faults.operations
     args = _disk_request(faults, fault)
 
@@ -270,7 +270,7 @@ def _flip(faults: Faults, fault: Running) -> Operation:
     fault.struck(len(told))
 
 
-def _disk(faults: Faults, fault: Running) -> Operation:
+def _disk(faults: Faults, fault: Running) -> Operation[None]:
     """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
     operations = faults.operations
     args = _disk_request(faults, fault)
@@ -297,7 +297,7 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart
 
-    def inject(process: NodeProcess) -> Operation:
+    def inject(process: NodeProcess) -> Operation[None]:
         try:
             text = yield from operations.on_disk(process.node, args)
             fault.notes.append(text)
@@ -314,7 +314,7 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         request = {"kind": "heal", "number": fault.number}
         return together([operations.tell(process.node, "fault", request) for process in living])
 
-    def cut_power() -> Operation:
+    def cut_power() -> Operation[None]:
         while uncut:
             cut = {"kind": "powercut", "seed": fault.seed}
             fault.notes.append((yield from _cut(faults, fault, uncut.pop(), cut)))
@@ -337,7 +337,7 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         yield from _revive_crashed(faults, fault, lives)
 
 
-def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation:
+def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation[None]:
     """Restart a node, which sets a disk fault before its first operation."""
     operations = faults.operations
     path = faults.run_dir / FROM_START.format(node)
@@ -354,7 +354,7 @@ def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operati
         path.unlink()
 
 
-def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation[str]:
     """Cut the power of a node, and wait until it has ended. Return which data was lost."""
     operations = faults.operations
     name = fault.names(node)
@@ -363,19 +363,16 @@ def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> 
         snapshot.node == node for snapshot in operations.observer.snapshots()
     )
     own_files = {node} if operations.spec.kind.has_own_files else set()
-    operations.damaged |= own_files  # no other fault may start it before its files are cut
-    faults.cutting |= own_files
     effects = []
     try:
-        effects.append((yield from faults.losing_power(node, _end_at_work(operations, node, args))))
-        if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
-            effects += yield from _cut_files(operations.spec, fault, node, args)
+        with faults.cutting_files(own_files):
+            ending = _end_at_work(operations, node, args)
+            effects.append((yield from faults.losing_power(node, ending)))
+            if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
+                effects += yield from _cut_files(operations.spec, fault, node, args)
     except DoubtfulCutError as doubt:
         fault.doubt = fault.doubt or f"{name}: {doubt}"
         effects.append(f"own files: in doubt: {doubt}")
-    finally:
-        operations.damaged -= own_files
-        faults.cutting -= own_files
     effect = "; ".join(effects)
     operations.events.add(
         "power cut", f"{name} lost its power", cause="user", node=node, effect=effect
@@ -383,7 +380,9 @@ def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> 
     return f"{name}: {effect} (--seed {args['seed']})"
 
 
-def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+def _cut_files(
+    spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, Any]
+) -> Operation[list[str]]:
     """Cut the own files of a node that has ended. Return texts for the proof. Raises `DoubtfulCutError`."""
     directory = spec.node_dir(node)
     if has_unwatched_files(directory):
@@ -398,7 +397,7 @@ def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, 
     return [f"own files: {text}"]
 
 
-def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
+def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation[str]:
     """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
     process = operations.processes[node]
     began = time.monotonic()
