@@ -208,8 +208,6 @@ def _draft(target: Path, kind: OutputKind) -> Iterator[tuple[BinaryIO, Path]]:
     try:
         name = draft if unnamed is None else DESCRIPTORS / str(unnamed)
         with open(name, "xb", opener=opener) as file:
-            if target.exists():
-                _copy_permissions(file.fileno(), target.stat())
             yield file, draft
     finally:
         draft.unlink(missing_ok=True)
@@ -234,7 +232,10 @@ def _install(file: BinaryIO, draft: Path, target: Path, kind: OutputKind) -> Pat
         os.link(file.name, draft, src_dir_fd=file.fileno(), follow_symlinks=True)
     backup = None
     if kind.if_exists != "update" and _would_lose_content(target, draft):
+        # The old mode leaves with the old content. It may let others read, and was not chosen for ours.
         backup = _back_up(target)
+    elif target.exists():
+        _copy_permissions(file.fileno(), target.stat())
     draft.replace(target)
     with contextlib.suppress(PermissionError):  # a directory that cannot be read cannot be synced
         sync_path(target.parent)

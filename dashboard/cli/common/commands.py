@@ -183,6 +183,16 @@ WHOLE_MAX: Final = (1 << 64) - 1
 """The largest integer that an option takes: a seed has 64 bits."""
 
 
+class LateCheckedOption(click.Option):
+    """An option whose `check` needs the other arguments, and therefore runs when all of them are parsed."""
+
+    def __init__(
+        self, *args: Any, check: Callable[[click.Context, click.Parameter], None], **extra: Any
+    ) -> None:
+        super().__init__(*args, **extra)
+        self.check = check
+
+
 class Verb(_Documented):
     """A command with an example, whose settings may come from the TOML file.
 
@@ -218,6 +228,8 @@ class Verb(_Documented):
         context = super().make_context(info_name, args, parent, **extra)
         for option in self.params:
             _check_number(context, option)
+            if isinstance(option, LateCheckedOption):
+                option.check(context, option)
         return context
 
     def _has_settings(self) -> bool:

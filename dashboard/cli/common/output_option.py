@@ -1,6 +1,8 @@
 """The option for a file that a command writes after its work."""
 
-from collections.abc import Callable
+import os
+import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -9,19 +11,33 @@ import click
 from cluster.common.exits import CommandError
 from cluster.common.files.output_files import check_output
 from cluster.common.files.output_kinds import OutputKind
+from dashboard.cli.common.commands import LateCheckedOption
 
 
 def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any]:
     """Return an option that refuses a wrong file before minutes are spent."""
 
-    def checked(context: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
-        if path is not None and not context.resilient_parsing:
-            try:
-                check_output(path, kind)
-            except CommandError as error:
-                raise click.BadParameter(str(error)) from None
-        return path
+    def check(context: click.Context, option: click.Parameter) -> None:
+        path = context.params[str(option.name)]
+        if path is None:
+            return
+        others = [value for key, value in context.params.items() if key != option.name]
+        inputs = () if kind.if_exists == "update" else _files_named_in(others)
+        try:
+            check_output(path, kind, inputs)
+        except CommandError as error:
+            raise click.BadParameter(str(error), context, option) from None
 
-    return click.option(
-        name, type=click.Path(path_type=Path, dir_okay=False), callback=checked, help=text
-    )
+    file_type = click.Path(path_type=Path, dir_okay=False)
+    return click.option(name, cls=LateCheckedOption, check=check, type=file_type, help=text)
+
+
+def _files_named_in(value: object) -> Iterator[Path]:
+    """Yield the existing files that an argument names, also as a word of a command such as `--check "sh verify.sh"`."""
+    if isinstance(value, list | tuple):
+        for item in value:
+            yield from _files_named_in(item)
+    elif isinstance(value, str | Path):
+        text = str(value)
+        words = re.split(r"""[\s='"]""", text)
+        yield from (Path(name) for name in (text, *words) if os.path.isfile(name))

@@ -50,13 +50,20 @@ def test_what_can_hold_values_is_private():
     assert [mode("result"), mode("chart"), mode(run)] == [0o600, 0o644, 0o700]
 
 
-def test_a_replaced_file_keeps_its_mode_and_its_link():
+def test_an_empty_file_keeps_its_mode_and_its_link():
     Path("real").touch(0o640)
     (link := Path("link")).symlink_to("real")
-    for text in ('"one"', '"two"'):
-        write_output(link, CSV, text)
-    assert files() == {"real": '"two"', "link": '"two"', "real.~1~": '"one"'}
+    write_output(link, CSV, '"one"')
     assert (mode("real"), link.is_symlink()) == (0o640, True)
+    write_output(link, CSV, '"two"')
+    assert files() == {"real": '"two"', "link": '"two"', "real.~1~": '"one"'}
+
+
+def test_a_private_output_does_not_take_the_mode_of_the_file_that_it_displaces():
+    (path := Path("notes")).write_text("mine")
+    path.chmod(0o666)
+    write_output(path, CSV, '"secret"')
+    assert (mode("notes"), mode("notes.~1~")) == (0o600, 0o666)
 
 
 def test_a_failure_leaves_the_earlier_output():
