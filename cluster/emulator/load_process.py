@@ -26,6 +26,7 @@ def target_of(cluster: LocalCluster) -> Target:
 
 
 def _open_log(cluster: LocalCluster, cleanup: contextlib.ExitStack) -> LogTarget:
+    """Connect to the cluster's distributed logs, for a load that writes records. `cleanup` closes the connection."""
     from cluster.emulator.load.records import RecordTarget  # a load of keys needs none of this code
 
     target = RecordTarget(cluster.endpoints(), cluster.spec.dlog_groups)
@@ -33,7 +34,7 @@ def _open_log(cluster: LocalCluster, cleanup: contextlib.ExitStack) -> LogTarget
 
 
 def main(run_dir: Path) -> None:
-    """Follow the knobs until the supervisor ends. Raises `CommandError`."""
+    """Run the load until the supervisor ends: report its metrics, and apply the knobs in each reply. Raises `CommandError`."""
     with (
         LocalCluster(run_dir) as cluster,
         Control(run_dir) as control,
@@ -42,22 +43,24 @@ def main(run_dir: Path) -> None:
     ):
         load = LiveLoad(target, lambda: _open_log(cluster, cleanup))
         cleanup.callback(load.close)
-        guard, stop = LoadGuard(cluster.spec.data_dir), ""
-        sampled: list[tuple[int, int]] = []
+        guard, stop_reason = LoadGuard(cluster.spec.data_dir), ""
+        # The request id and revision of each write whose times the supervisor wants in the next report.
+        traced_writes: list[tuple[int, int]] = []
         while True:
             figures, audits = load.take()
             report = ReportLoad(
                 figures=figures,
                 audits=tuple(audits),
-                stop=stop,
+                stop=stop_reason,
                 layout=load.layout,
                 read_mode=load.read_mode,
-                times=load.timing.find(sampled),
+                times=load.timing.find(traced_writes),
             )
-            orders = control.request(report, ACT_TIMEOUT_S)
-            sampled = orders.sampled
-            if not (stop := guard.reason_to_stop(orders.knobs, monotonic())):
-                load.steer(orders.knobs, orders.epoch)
+            reply = control.request(report, ACT_TIMEOUT_S)
+            traced_writes = reply.sampled
+            # If the guard stops the load (a full disk, say), skip the pause and tell the supervisor at once.
+            if not (stop_reason := guard.reason_to_stop(reply.knobs, monotonic())):
+                load.steer(reply.knobs, reply.epoch)
                 time.sleep(REPORT_S)
 
 

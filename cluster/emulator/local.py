@@ -8,6 +8,10 @@
 `launch` keeps a lifeline: when this process ends, however it ends, the cluster goes down.
 `launch_detached` and `detach` give it up. Both launches go on with the cluster that the data directory holds, if its name,
 nodes and groups are those of the spec. `attach` finds a running cluster by its name or data directory.
+
+The lifeline is a pipe to the supervisor, the process that runs the nodes. A sidecar is a helper process of the supervisor.
+The data directory outlives the cluster; the run directory holds its sockets while it runs. A frame is the status of the
+whole cluster at one moment, a verb is a fault or another action on nodes, and a knob is a live setting.
 """
 
 import contextlib
@@ -112,9 +116,9 @@ _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 
 
 def find_run_dir(where: str | None) -> Path:
-    """Find the cluster for `--cluster`: a name, a data directory, or None for the only running one.
+    """Return the run directory for `--cluster`: a name, a data directory, or None for the only running cluster.
 
-    `NoClusterError` names the running ones.
+    Raises `NoClusterError`, whose message lists the running clusters.
     """
     running = [run for run in list_runs() if run.alive]
     listing = ", ".join(run.name for run in running) or "none"
@@ -128,6 +132,8 @@ def find_run_dir(where: str | None) -> Path:
         holder = holder_of_data(Path(expand_home(where)))
         if holder is not None:
             run_dir = Path(holder.run_dir)
+            # The holder is the supervisor that has locked the data. Its run directory may have been removed, and
+            # even created again by another supervisor.
             if FileLock.is_held(run_dir) and FileLock.read_holder(run_dir) in (None, holder):
                 return run_dir
             raise UnfitEnvironmentError(
@@ -136,8 +142,8 @@ def find_run_dir(where: str | None) -> Path:
             )
     elif any(run.name == where for run in running):
         return run_dir_of(where)
-    place = data_dir_named(where)
-    why = f"; {text}" if place and (text := why_stopped(place)) else ""
+    data_dir = data_dir_named(where)
+    why = f"; {text}" if data_dir and (text := why_stopped(data_dir)) else ""
     raise NoClusterError(f"no running cluster {where!r}; running: {listing}{why}")
 
 
@@ -165,7 +171,10 @@ def end_cluster_of(data_dir: Path, reason: str = _CALLED) -> Holder | None:
 
 
 def end_cluster_in(run_dir: Path, reason: str) -> Holder:
-    """End the cluster of a run directory without a request, so that it may run any version. Return its supervisor."""
+    """End the cluster of a run directory, and return its supervisor. Raises `NoClusterError` if it is down.
+
+    This uses only a signal, so it also works if the cluster runs another version of raftdeck.
+    """
     holder = FileLock.read_holder(run_dir)
     if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder), reason):
         raise NoClusterError(f"cluster {run_dir.name!r} is already down")
@@ -173,7 +182,10 @@ def end_cluster_in(run_dir: Path, reason: str) -> Holder:
 
 
 def _end_supervisor(pid: int, run_dir: str, name: str, reason: str) -> bool:
-    """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
+    """Send SIGTERM to a supervisor, and wait until it has ended. Return False if it was gone already.
+
+    The supervisor reads `reason` from a file, for its recording. `name` is for the error message.
+    """
     from node.system.processes import Process
 
     try:
@@ -181,7 +193,7 @@ def _end_supervisor(pid: int, run_dir: str, name: str, reason: str) -> bool:
         if command := supervisor.command_line():  # it has none while it exits
             if run_dir not in command:
                 return False  # another process has got its pid
-            with contextlib.suppress(OSError):  # then the recording names the signal
+            with contextlib.suppress(OSError):  # the recording then names only the signal
                 Path(run_dir, DOWN_FILE).write_text(reason, "utf-8")
             supervisor.signal(signal.SIGTERM)
     except ProcessLookupError:
@@ -203,11 +215,15 @@ class LocalCluster:
         )
         self.run_dir = run_dir
         self._lifeline = lifeline
+        """The write end of the pipe whose closing ends the cluster; -1 if this object has none."""
         self._owned = lifeline >= 0
+        """Whether leaving the `with` block ends the cluster."""
         self._step = ""
+        """See `as_step`."""
         self.seeds: Random | None = None
         """If it is set, it gives a seed to every verb that has none."""
         self._explorer: Explorer | None = None
+        """See `set_explorer`."""
         self._observes_clients = False
         """See `observe_clients`."""
         self.node = NodeVerbs("node", self.act)
@@ -215,14 +231,16 @@ class LocalCluster:
         self.net = NetVerbs("net", self.act)
         self.clock = ClockVerbs("clock", self.act)
         self.file = FileVerbs("file", self.act)
+        # This hides the method `client`; calling the attribute still calls that method.
         self.client = ClientVerbs("client", self.act, self.client)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
             greeting = self._control.greet()
-            cluster_time.follow(run_dir)
+            cluster_time.follow(run_dir)  # use the same time origin as the nodes
             self.supervisor_pid: int = greeting.pid
             self._supervisor_run_dir = greeting.run_dir
             self._document = self._control.request(protocol.GetSpec())
+            """The spec as JSON. `spec` decodes it at first use, because that is slow."""
             self._spec: specs.ClusterSpec | None = None
             if not outline_of(self).has_default_kind:
                 self._spec = self.spec  # fail now if this installation cannot read it
@@ -238,6 +256,7 @@ class LocalCluster:
         """
         from cluster.emulator.supervisor.launch import start_supervisor
 
+        # The pipe is the lifeline. No forked child may inherit its write end, or the cluster would outlive this process.
         with forks.POSTPONED:
             read_end, write_end = os.pipe()
             forks.withhold(write_end)
@@ -270,7 +289,8 @@ class LocalCluster:
 
     def __exit__(self, *_: object) -> None:
         """End the cluster if this object launched it; otherwise only disconnect."""
-        if self._owned and not sys.is_finalizing():  # then `close` ends it
+        # While the interpreter exits, skip `down`: `close` ends the cluster by closing the lifeline.
+        if self._owned and not sys.is_finalizing():
             with contextlib.suppress(CommandError):  # it has ended already
                 self.down()
         self.close()
@@ -279,6 +299,7 @@ class LocalCluster:
         """Let a cluster from `launch` continue after this process ends, as one from `launch_detached` does."""
         if self._lifeline >= 0:
             with contextlib.suppress(BrokenPipeError):  # it has ended already
+                # Any byte makes the supervisor stop watching the pipe.
                 os.write(self._lifeline, b".")
             forks.close(self._lifeline)
             self._lifeline = -1
@@ -338,6 +359,7 @@ class LocalCluster:
         check_seconds("watch_s", watch_s)
         if why := self.spec.kind.lacks("messages"):
             raise UnsupportedFaultError(f"messages: {why}")
+        # Version 0 asks for all records. The result is the records and their newest version.
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
 
     def faults(self, since: int = 0) -> tuple[status.faults.FaultTruth, ...]:
@@ -376,13 +398,16 @@ class LocalCluster:
         deadline = began + timeout_s
         while not (is_met := condition(frame := self.frame())):
             if monotonic() > deadline:
+                # A condition that was parsed from a text can tell which of its parts fails.
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
-            waited_s = monotonic() - began  # a short wait polls more often
+            # Pause for a tenth of the time waited so far, from POLL_S / 5 to POLL_S, so that a short wait ends soon.
+            # A large frame (one row per node and group) costs the nodes more, and needs a longer pause.
+            waited_s = monotonic() - began
             rows = len(frame.nodes) * frame.groups
             time.sleep(max(min(POLL_S, max(POLL_S / 5, waited_s / 10)), rows * POLL_S_PER_ROW))
-        check_finished("condition", is_met)
+        check_finished("condition", is_met)  # an async function's coroutine would count as true
         return frame
 
     def wait_ready(
@@ -394,9 +419,10 @@ class LocalCluster:
         too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
         for each whole GiB in the data directory, up to 10 GiB, and 1 s per node for each 100 groups.
         """
-        own_wait = self.spec.kind.hooks.ready_waiter()
+        # Real servers have their own check of readiness; None for other nodes.
+        custom_wait = self.spec.kind.hooks.ready_waiter()
         if timeout_s is None:
-            timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
+            timeout_s = self.spec.start_timeout_ms / 1000 if custom_wait else READY_TIMEOUT_S
             timeout_s += self.spec.nodes * (self.spec.groups // 100)
             timeout_s += load_allowance_s(self.spec.data_dir) + max(
                 reading_allowance_s(self.spec.node_dir(node), self.spec.hardware.disk(node))
@@ -405,28 +431,32 @@ class LocalCluster:
         check_seconds("timeout_s", timeout_s)
 
         def ready(frame: status.frames.ClusterFrame) -> bool:
-            ended = [part for part in frame.nodes if not part.process.state.alive]
-            voters = {part.node for part in frame.nodes} - learners_of(self.run_dir)
+            ended = [member for member in frame.nodes if not member.process.state.alive]
+            voters = {member.node for member in frame.nodes} - learners_of(self.run_dir)
+            # An ended node is an error, unless `most` is set and a majority of the voters still runs.
             if ended and not (
-                most and 2 * sum(part.node in voters for part in ended) < len(voters)
+                most and 2 * sum(member.node in voters for member in ended) < len(voters)
             ):
                 raise self._not_ready(ended, voters)
+            # Expect no leader from other programs, or while messages are held: an answer from each node is enough.
             if not self.spec.kind.runs_raft or (self.spec.hold and frame.held()):
-                return all(part.fresh for part in frame.nodes if part not in ended)
+                return all(member.fresh for member in frame.nodes if member not in ended)
             groups = range(frame.groups)
             alive = len(frame.nodes) - len(ended)
-            is_led = all(len(frame.following(group)) == alive for group in groups)
+            all_follow_leaders = all(len(frame.following(group)) == alive for group in groups)
             gateways = (Published.read(self.run_dir, api) for api in self.spec.apis)
             return (
-                is_led
+                all_follow_leaders
                 and not frame.late_brokers()
                 and not any(gateway.late for gateway in gateways)
             )
 
+        # Extra time for nodes that start on Ray, and for one session timeout of the Kafka brokers.
         timeout_s += specs.KEEPERS_S if self.spec.on else 0
         timeout_s += self.spec.broker_session_ms / 1000
         if self.spec.slow:  # time for two split votes
             timeout_s += 3 * self.spec.timers.election_ms_max / 1000
+        # These calls wait until each gateway and service has a port. Their results are not needed.
         for api in self.spec.apis:
             self.api_endpoints(api, timeout_s)
         if self.spec.metrics:
@@ -435,9 +465,9 @@ class LocalCluster:
             self.service_url(service, timeout_s)
         for name in self._starting_sidecars():
             self._await_sidecar(name, timeout_s)
-        if own_wait:
-            spare = (self.spec.nodes - 1) // 2 if most else 0
-            return own_wait(self.spec, self.frame, timeout_s, spare)
+        if custom_wait:
+            tolerated_failures = (self.spec.nodes - 1) // 2 if most else 0
+            return custom_wait(self.spec, self.frame, timeout_s, tolerated_failures)
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
@@ -445,6 +475,8 @@ class LocalCluster:
         return self._control.greet().starting
 
     def _await_sidecar(self, name: str, timeout_s: float) -> None:
+        """Wait until a sidecar has started. Raises `CommandError` if its start fails or takes too long."""
+
         def has_started(_: status.frames.ClusterFrame) -> bool:
             if name not in self._starting_sidecars():
                 return True
@@ -454,16 +486,23 @@ class LocalCluster:
         self.wait_for(has_started, timeout_s, f"{name} has not started; see supervisor.log")
 
     def _not_ready(self, ended: list[status.nodes.NodeFrame], voters: set[int]) -> CommandError:
-        """Give the reason and, if only a minority is damaged, the way to go on without it."""
+        """Return the error for a start during which nodes have ended. It describes the first of these nodes.
+
+        If that node cannot start again and a majority of the voters is left, the error suggests `raftdeck up --most`.
+        """
         if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
-            own = [
+            # A user's program or a real server has ended. Only its last mistake is shown with its stderr (`str`).
+            mistakes = [
                 mistake for mistake in self.guest_report().mistakes if mistake.node == ended[0].node
             ]
-            text = "\n".join([*(mistake.text for mistake in own[:-1]), *map(str, own[-1:])])
-            is_excused = code == NodeExit.CALL_REFUSED
-            return InconclusiveError(text) if is_excused else OperationFailedError(text)
+            text = "\n".join(
+                [*(mistake.text for mistake in mistakes[:-1]), *map(str, mistakes[-1:])]
+            )
+            # A system call that raftdeck's tracer refused may have ended a correct program.
+            is_inconclusive = code == NodeExit.CALL_REFUSED
+            return InconclusiveError(text) if is_inconclusive else OperationFailedError(text)
         error = node_error(ended[0], names=self.spec.names)
-        is_minority = 2 * sum(part.node in voters for part in ended) < len(voters)
+        is_minority = 2 * sum(member.node in voters for member in ended) < len(voters)
         if ended[0].process.exit_code in _DAMAGED and is_minority:
             where = shlex.quote(str(self.spec.data_dir))
             hint = f"To start the others: raftdeck up --most --data {where}"
@@ -486,8 +525,9 @@ class LocalCluster:
         request = protocol.Act(
             verb, selector, options, seed=seed, step=self._step, caller=os.getpid()
         )
-        turns = len(self.frame().nodes) if options.get("rolling") else 1
-        return self._control.request(request, turns * (ACT_TIMEOUT_S + LOAD_S_MAX))
+        # A rolling verb handles one node after the other, and each may need LOAD_S_MAX to load its data again.
+        sequential_steps = len(self.frame().nodes) if options.get("rolling") else 1
+        return self._control.request(request, sequential_steps * (ACT_TIMEOUT_S + LOAD_S_MAX))
 
     def explore(
         self,
@@ -506,6 +546,7 @@ class LocalCluster:
                 "explore repeats a test, so its cluster must come from the pytest fixture `raftdeck`;"
                 " for a command, use: raftdeck run --explore"
             )
+        # Find the name of the test's variable for this cluster (`BlockSettings.variable`).
         names = (name for name, value in sys._getframe(1).f_locals.items() if value is self)
         settings = BlockSettings(without, time_limit_s, keep_going, next(names, "cluster"))
         return ExploredBlock(self._explorer(settings))
@@ -545,10 +586,11 @@ class LocalCluster:
             changes, unsafe=unsafe, restart=restart, step=self._step, caller=os.getpid()
         )
         knobs = self._control.request(request, ACT_TIMEOUT_S)
+        # Keep the cached spec up to date: its engine, and its settings for disks, NICs and regions.
         if "engine" in changes:
             self._spec = dataclasses.replace(self.spec, engine=knobs.engine)
-        if (texts := texts_of(knobs)) != texts_of(self.spec):
-            self._spec = dataclasses.replace(self.spec, **texts)
+        if (hardware_settings := texts_of(knobs)) != texts_of(self.spec):
+            self._spec = dataclasses.replace(self.spec, **hardware_settings)
         return knobs
 
     def sweep(
@@ -595,7 +637,7 @@ class LocalCluster:
         return self._control.request(request)
 
     def _build_engines(self, values: Collection[object]) -> None:
-        """The supervisor builds nothing, so its caller does."""
+        """Build the Badger engine's Go program here if `values` name that engine, so that the supervisor need not."""
         if "badger" in values and self.spec.kind.runs_raft:
             from cluster.emulator.kind.engines import require_engine
 
@@ -633,9 +675,12 @@ class LocalCluster:
         from node.raft.types import NodeId
 
         outline = outline_of(self)
+        # Other kinds of node may not speak the protocol of raftdeck's client ("clients"). The outline is checked
+        # first, because loading `spec` is slow.
         if not outline.has_default_kind and (why := self.spec.kind.lacks("clients")):
             runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
             raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
+        # The run directory has the current members, which may differ from those in the spec.
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): channel_endpoint(self.run_dir, node, "client") for node in members}
         slow = outline.slow or is_slowed(self.run_dir)
@@ -677,8 +722,9 @@ class LocalCluster:
                 raise UnfitEnvironmentError(
                     f"{published.problem}; choose another --{api}-port, or 0"
                 )
-            without = learners_of(self.run_dir) if api == "kafka" else set()
-            if published.ports.keys() == {part.node for part in frame.nodes} - without:
+            # Learners are not Kafka brokers, so they get no Kafka port.
+            portless = learners_of(self.run_dir) if api == "kafka" else set()
+            if published.ports.keys() == {member.node for member in frame.nodes} - portless:
                 return True
             self._raise_failure_of(api)
             return False
@@ -715,6 +761,11 @@ class LocalCluster:
     def _await_port(
         self, name: Service | Literal["metrics"], sidecar: str, flag: str, timeout_s: float
     ) -> int:
+        """Wait until the service `name` has published its TCP port, and return the port. Raises `CommandError`.
+
+        `sidecar` is the supervisor's name for the service's process. `flag` is the option that chooses another port.
+        """
+
         def has_port(_: status.frames.ClusterFrame) -> bool:
             published = Published.read(self.run_dir, name)
             if published.problem:
@@ -727,7 +778,7 @@ class LocalCluster:
         return Published.read(self.run_dir, name).ports[WHOLE_CLUSTER]
 
     def _raise_failure_of(self, child: str) -> None:
-        """Raise the reason if a child of the supervisor could not start."""
+        """If the sidecar or gateway named `child` could not start, raise `UnfitEnvironmentError` with the reason."""
         if failure := self._control.greet().failures.get(child):
             raise UnfitEnvironmentError(f"{failure}; see: raftdeck doctor")
 
@@ -747,17 +798,17 @@ class LocalCluster:
 
 
 def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
-    """Set `Endpoints.is_observed` for the clients that this object makes next."""
+    """Choose whether new clients of `cluster` note when they have requests, so that a test knows which faults they met."""
     cluster._observes_clients = is_on
 
 
 def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
-    """Let `LocalCluster.explore` pass its arguments, and its caller's name for the cluster, to this function."""
+    """Enable `cluster.explore`, which passes its settings to `explorer`. The pytest fixture calls this."""
     cluster._explorer = explorer
 
 
 def run_gateway_task(cluster: LocalCluster, task: protocol.GatewayTask) -> None:
-    """Let the gateways do something for a test that is repeated. Raises `CommandError`."""
+    """Bring the gateways into a known state for a test (see `protocol.GatewayTask`). Raises `CommandError`."""
     cluster._control.request(protocol.RunGatewayTask(task), ACT_TIMEOUT_S)
 
 
@@ -766,9 +817,9 @@ def ask_nodes(
     question: protocol.Question,
     arguments: Mapping[int, Mapping[str, object]],
 ) -> dict[int, Any]:
-    """Ask nodes about their entries, each with its own arguments. Those that do not answer are left out.
+    """Ask each node in `arguments` a question about its log entries, with that node's arguments.
 
-    Raises `CommandError`.
+    Return the answers by node, without the nodes that do not answer. Raises `CommandError`.
     """
     return cluster._control.request(protocol.AskNodes(question, arguments))
 
@@ -779,16 +830,17 @@ def outline_of(cluster: LocalCluster) -> Outline:
 
 
 def node_error(part: status.nodes.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:
-    """Say why a node does not run: how it ended, and its last output."""
+    """Return the error that explains why a node does not run: how it ended, and its last line of output."""
     process = part.process
+    # With neither an exit code nor a signal, no process could be started. `last_log` then has the reason.
     if process.state is ProcessState.CRASHED and process.exit_code is process.signal is None:
         return UnfitEnvironmentError(process.last_log[-1])
     how = f"signal {process.signal}" if process.signal else f"exit {process.exit_code}"
-    words = process.last_log[-1] if process.last_log else "no output"
+    last_output = process.last_log[-1] if process.last_log else "no output"
     if process.state is not ProcessState.CRASHED:
         return OperationFailedError(f"{names(part.node)} was {process.state.value} meanwhile")
     return CommandError(
-        exit_of_node(process.exit_code), f"{names(part.node)} ended with {how}: {words}"
+        exit_of_node(process.exit_code), f"{names(part.node)} ended with {how}: {last_output}"
     )
 
 

@@ -2,6 +2,7 @@
 
 Theory of operation. One producer writes, so the acknowledged offsets of a partition only rise. If an offset is given
 out again, or lies beyond the end, the log has lost every acknowledged record from that offset on.
+A "run" is a range of consecutive acknowledged offsets.
 """
 
 from collections import Counter, defaultdict, deque
@@ -25,7 +26,7 @@ class AcknowledgedOffsets:
         self._runs: deque[range] = deque(maxlen=RUNS_MAX)
 
     def lost_from(self, offset: int) -> int:
-        """Learn that a new record got this offset. Return how many acknowledged ones are lost."""
+        """Forget the acknowledged offsets from `offset` on, because the log has lost them. Return their number."""
         lost = 0
         while self._runs and self._runs[-1].stop > offset:
             run = self._runs.pop()
@@ -44,16 +45,20 @@ class AcknowledgedOffsets:
 
 
 class AcknowledgedRecords:
-    """Shows a log to `cluster.emulator.load.audit` as keys: a version counts the key's records that were not lost. One thread."""
+    """Presents a log as a key-value store, so that `cluster.emulator.load.audit` can count its lost writes.
+
+    The version of a key is the number of its acknowledged records that were not lost. Not thread-safe.
+    """
 
     def __init__(self) -> None:
         self.partitions: defaultdict[int, AcknowledgedOffsets] = defaultdict(AcknowledgedOffsets)
         """By partition number. The owner clears it when the log is replaced."""
         self._versions = Counter[bytes]()
         self._lost = 0
+        """Lost records that `read` has not yet subtracted from the versions."""
 
     def add(self, key: bytes, partition: int, offset: int) -> Outcome:
-        """Count an acknowledged record, and return the answer to its put."""
+        """Count an acknowledged record, and any records that its offset shows to be lost. Return a successful outcome."""
         offsets = self.partitions[partition]
         self._lost += offsets.lost_from(offset)
         offsets.add(offset)
@@ -61,16 +66,18 @@ class AcknowledgedRecords:
         return _STORED
 
     def read(self, keys: Sequence[bytes], ends: Mapping[int, int]) -> list[KeyValue | None]:
-        """Count the records that lie beyond the `ends` of their partitions as lost, and return the keys.
+        """Return each key with its version, reduced by the lost records; None for a key that was never written.
 
-        The key of a lost record is unknown, so the loss is taken from any keys. Only the sum of the versions is exact.
+        `ends` has the end offset of each partition; acknowledged records from there on are lost. The key of a lost
+        record is unknown, so losses are subtracted from arbitrary keys. Only the sum of the versions is exact.
         """
         self._lost += sum(self.partitions[number].lost_from(end) for number, end in ends.items())
         versions = self._versions
         for key, version in versions.items():
-            taken = min(version, self._lost)
-            versions[key] -= taken
-            self._lost -= taken
+            subtracted = min(version, self._lost)
+            versions[key] -= subtracted
+            self._lost -= subtracted
+        # Only the version is real. The value and the two revisions are placeholders.
         return [
             KeyValue(key, b"", _REVISION, _REVISION, versions[key]) if key in versions else None
             for key in keys

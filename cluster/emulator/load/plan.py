@@ -19,7 +19,7 @@ CLOSED_BYTES_MAX: Final = 256 << 20
 
 @dataclass(frozen=True, slots=True)
 class LoadPlan:
-    """Length, load and width of a run. It ends when `seconds` or `operations` are reached."""
+    """The workload, concurrency and length of a run. It ends when `seconds` or `operations` are reached."""
 
     workload: Workload
     outstanding: int = 64
@@ -47,7 +47,7 @@ class LoadPlan:
     timeout. In an overload, further ones would time out in the client's queue."""
 
     def __post_init__(self) -> None:
-        """Refuse a bulk that could never be submitted."""
+        """Check that a bulk fits into `outstanding`, and that random arrivals have a `rate` and no bulks."""
         assert 1 <= self.bulk <= self.outstanding
         assert self.arrivals is None or (self.rate and self.bulk == 1)
 
@@ -59,6 +59,6 @@ class LoadPlan:
 
     @property
     def fitting_bulk(self) -> int:
-        """`bulk`, or less if so many values of the average size would exceed `pending_bytes_max`."""
+        """The bulk size to use: `bulk`, reduced so that a bulk of average values fits into `pending_bytes_max`."""
         fitting = self.pending_bytes_max * self.workload.items // max(1, self.workload.value_bytes)
         return max(1, min(self.bulk, fitting))

@@ -37,6 +37,7 @@ class AckTimes:
         self._changed = threading.Condition()
         self._began_s: list[float] = []
         self._acked_s: list[float] = []
+        """Parallel to `_began_s`: one item for each write, in the order of the acknowledgements."""
         self._longest_s = 0.0
 
     def _record(self, began_s: float) -> None:
@@ -52,6 +53,7 @@ class AckTimes:
             self._changed.notify_all()
 
     def _end(self) -> None:
+        """Mark the writing as ended, and wake all waiting threads."""
         with self._changed:
             self.done = True
             self._changed.notify_all()
@@ -68,9 +70,9 @@ class AckTimes:
             return self.acked >= count
 
     def wait_for_ack_after(self, moment: float, timeout_s: float) -> float | None:
-        """Return when a write that *began* after `moment` was acknowledged; None if the time is over.
+        """Wait for a write that *began* after `moment`, and return when it was acknowledged; None after the timeout.
 
-        Earlier writes do not count, because the old leader may have answered them.
+        Writes that began earlier do not count, because a leader that failed at `moment` may have answered them.
         """
         return self._wait_for_first(moment, timeout_s, self._began_s)
 
@@ -88,9 +90,13 @@ class AckTimes:
     def _wait_for_first(
         self, moment_s: float, timeout_s: float, times_s: list[float]
     ) -> float | None:
-        """Return when the first write whose entry in `times_s` is after a moment was acknowledged."""
+        """Wait for the first write whose time in `times_s` is after `moment_s`, and return when it was acknowledged.
+
+        `times_s` is `_began_s` or `_acked_s`. Returns None after the timeout, or if the writing ends first.
+        """
 
         def find() -> float | None:
+            # A write that began after the moment was also acknowledged after it, so skip the earlier ones.
             later = range(bisect_right(self._acked_s, moment_s), len(self._acked_s))
             return next(
                 (self._acked_s[write] for write in later if times_s[write] > moment_s), None
@@ -101,9 +107,9 @@ class AckTimes:
             return find()
 
     def longest_gap(self, since_s: float, until_s: float) -> tuple[float, float]:
-        """Return when the longest time without an acknowledgement began and ended.
+        """Return the start and end of the longest interval between two acknowledgements, up to `until_s`.
 
-        The search begins with the last acknowledgement before `since_s`.
+        The search begins at the last acknowledgement before `since_s`, to include a gap that spans `since_s`.
         """
         with self._changed:
             first = max(0, bisect_right(self._acked_s, since_s) - 1)
@@ -136,11 +142,12 @@ class Probe(AckTimes, Closing):
         self._thread.join()
 
     def _write(self, put: Callable[[int], bool], pause_s: float) -> None:
-        """Write until the probe is closed. The time of a write counts from its first attempt."""
+        """Call `put` until the probe is closed. A failed write is retried, and timed from its first attempt."""
         began_s = None
         try:
             while not self._closing.wait(pause_s):
                 began_s = began_s or time.monotonic()
+                # The number of the write stays the same until it is acknowledged.
                 if put(self.acked):
                     self._record(began_s)
                     began_s = None
@@ -157,17 +164,19 @@ class KeyProbe(Probe):
         super().__init__(self._put, pause_s=KEY_PAUSE_S)
 
     def count_lost(self) -> tuple[int, int]:
-        """Read every key back. Return how many miss their last acknowledged value, and how many there are."""
+        """Read the written keys back. Return how many have lost their last acknowledged write, and how many were read."""
         acked = self.acked
         lost = 0
         numbers = range(max(0, acked - KEYS), acked)
         for number in numbers:
             item = self._client.get(_key(number), TIMEOUT_S).item
+            # A higher number is no loss: the probe may have overwritten the key meanwhile.
             if item is None or not item.value.isdigit() or int(item.value) < number:
                 lost += 1
         return lost, len(numbers)
 
     def _put(self, number: int) -> bool:
+        """Try once, for up to a second, to write a number to its key. Return whether the write was acknowledged."""
         try:
             self._client.put(_key(number), b"%d" % number, 1.0)
         except ClientError:

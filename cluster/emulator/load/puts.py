@@ -37,7 +37,7 @@ class _FutureSink:
         self._client = client
 
     def put_each(self, puts: Sequence[TaggedPut], timeout_s: float, listener: PutListener) -> None:
-        """See `PutSink`."""
+        """Start the only put in `puts` (`puts_max` is 1), and pass its answer to `listener` with its tag."""
         ((key, value, tag),) = puts
         future = self._client.put_nowait(key, value, timeout_s)
         future.add_done_callback(partial(tell_listener, listener, tag))

@@ -59,7 +59,7 @@ class _Read(NamedTuple):
 
 
 class CheckedReads:
-    """The `Observer` of a load that reads. It passes the puts on to the keys."""
+    """The `Observer` of a load that reads. It times and checks the reads, and forwards the puts to `AuditedKeys`."""
 
     def __init__(self, keys: AuditedKeys, due_ns: Callable[[], int] = time.monotonic_ns) -> None:
         """`due_ns` tells when the operation that is being submitted became due."""
@@ -69,7 +69,10 @@ class CheckedReads:
         self._answers = Answers()
 
     def submitted(self, key: bytes, value: bytes | None) -> object:
-        """Note a put, or the revision that a read must reach. After a failed operation, a read raises that error."""
+        """Forward a put to the audit. For a read (`value` is None), return the revision it must see and its start.
+
+        If an earlier operation has failed, a read raises that error, which ends the run of the load.
+        """
         if value is not None:
             return self._keys.submitted(key, value)
         if self._keys.error is not None:
@@ -77,11 +80,11 @@ class CheckedReads:
         return _Read(self._keys.revision_of(key), self._due_ns())
 
     def answered(self, operation: Any, answer: Any) -> None:
-        """Pass the answer to a put on to the keys. Time the answer to a read, and count it if it is stale."""
+        """Forward the answer to a put to the audit. Time the answer to a read, and count it if it is stale."""
         if not isinstance(operation, _Read):
             self._keys.answered(operation, answer)
         elif isinstance(answer, ClientError):
-            self._keys.error = answer
+            self._keys.error = answer  # the next submission raises it
         else:
             with self._lock:
                 self._answers.latencies.add(time.monotonic_ns() - operation.began_ns)

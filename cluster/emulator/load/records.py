@@ -1,6 +1,7 @@
 """A distributed log as the target of the cluster's own load (`cluster.emulator.load.live.Target`).
 
 Every put is a record whose key chooses the partition. `cluster.emulator.load.offsets` counts the lost ones.
+The target creates the log itself, with the fixed name `LOG` and a `Layout` that the knobs describe.
 """
 
 import contextlib
@@ -46,7 +47,10 @@ class RecordTarget:
         """The layout of the log that this target has made."""
 
     def lay_out(self, layout: Layout | None) -> None:
-        """Make a log, unless it exists; with None, remove it. Raises `ClientError`."""
+        """Replace the log with an empty one of this layout, unless it has that layout already.
+
+        With None, only remove the log. Raises `ClientError`.
+        """
         log = self._own_log()
         if log is not None and self.layout == layout:
             return
@@ -55,11 +59,13 @@ class RecordTarget:
         self._writer = self.layout = None
         self._records.partitions.clear()
         if layout is not None:
-            # The first partition is always in the same group, so its sequencer stays when a knob turns.
+            # A multiple of the number of groups puts the first partition into the same Raft group in every layout,
+            # so its sequencer stays on the same node.
             first_id = new_id() // self._groups * self._groups
             log = changes.divided(_spec_of(layout), layout.partitions, first_id)
             self._admin.add(log)
-            self._admin.offsets(log)
+            self._admin.offsets(log)  # waits until the sequencer of each partition answers
+            # The random producer id lets the sequencers recognise a retried batch.
             self._writer = LogWriter(self._admin.session.router, log, secrets.randbits(62))
             self.layout = layout
 
@@ -74,12 +80,12 @@ class RecordTarget:
         assert writer is not None
 
         def count(chunk: Chunk) -> None:
-            """Count the acknowledged record. The writer calls this in the order of the offsets."""
-            ((_, place),) = chunk.outcomes
-            if isinstance(place, ClientError):
-                answer.set(place)
+            """Set `answer`, and count the record if it was acknowledged. The writer calls this in offset order."""
+            ((_, position),) = chunk.outcomes  # the chunk has one record
+            if isinstance(position, ClientError):
+                answer.set(position)
             else:
-                partition, offset = place
+                partition, offset = position
                 answer.set(self._records.add(key, partition, offset))
 
         size = RECORD_OVERHEAD_BYTES + len(key) + len(value)
@@ -91,8 +97,9 @@ class RecordTarget:
         return outcome
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """Fetch the ends of the partitions, and return the keys with the records that the log still has."""
+        """Return the keys for the audit. The version of each counts its acknowledged records that the log still has."""
         log = self._own_log() if self._records.partitions else None
+        # `checkpoint` confirms the end offset (`released`) through Raft, so no deposed sequencer can report it.
         ends = self._admin.checkpoint(log, [*self._records.partitions]) if log else {}
         return self._records.read(keys, {number: end.released for number, end in ends.items()})
 
@@ -108,9 +115,10 @@ class RecordTarget:
 
 
 def _spec_of(layout: Layout) -> LogSpec:
+    """Return the specification of the log for a layout, still without its partitions."""
     replication = {
-        "n": COPIES,
-        "w": layout.write_quorum,
+        "n": COPIES,  # copies of each record
+        "w": layout.write_quorum,  # copies that must be durable before the acknowledgement
         "copysets": layout.copysets,
         "block": STICKY_BLOCK,
     }

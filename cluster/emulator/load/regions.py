@@ -24,7 +24,10 @@ Latencies = Mapping[Origin, LatencyHistogram]
 
 
 def region_of(key: bytes, regions: Sequence[str]) -> str:
-    """Return where a key of the load is written and read. Empty: in the cluster's client region."""
+    """Return the region whose clients write and read a key. The keys are numbered, and assigned round-robin.
+
+    Without `regions`, return "", which stands for the cluster's client region.
+    """
     if not regions:
         return ""
     number = int(key[len(PREFIX) :])
@@ -45,14 +48,14 @@ class TimedRegions:
         self._latencies = defaultdict[Origin, LatencyHistogram](LatencyHistogram)
 
     def submitted(self, key: bytes, value: bytes | None) -> tuple[Any, Origin, int]:
-        """See `Observer`."""
+        """Tell the wrapped observer. Return its result, with the origin and the due time that `answered` needs."""
         origin = Origin(region_of(key, self._regions), is_read=value is None)
         return self._observer.submitted(key, value), origin, self._due_ns()
 
     def answered(self, operation: tuple[Any, Origin, int], answer: Any) -> None:
-        """See `Observer`."""
-        inner, origin, due_ns = operation
-        self._observer.answered(inner, answer)
+        """Tell the wrapped observer, and record the latency of a successful operation for its region."""
+        wrapped_operation, origin, due_ns = operation
+        self._observer.answered(wrapped_operation, answer)
         if not isinstance(answer, ClientError):
             with self._lock:
                 self._latencies[origin].add(time.monotonic_ns() - due_ns)
@@ -65,7 +68,7 @@ class TimedRegions:
 
 
 def region_load(region: str, periods: Iterable[Latencies], seconds: float) -> RegionLoad:
-    """Add up what one region has measured in `seconds`."""
+    """Return the write rate and the latencies of one region, from `periods` that last `seconds` together."""
     writes = LatencyHistogram()
     reads = LatencyHistogram()
     for period in periods:

@@ -44,7 +44,10 @@ class _Timetable(Schedule):
 
     @override
     def take(self, first: int, count_max: int, now: int) -> Iterator[int]:
-        """See `Schedule`. This must stay lazy: observers read the time of each operation between two steps."""
+        """Yield the start of the latency of each operation that is due by `now`, from number `first` on.
+
+        This must stay a generator: observers read `PoissonArrivals.taken_ns`, which each step overwrites.
+        """
         for number in range(first, first + count_max):
             due = self.due_ns(number, now)
             if due > now or due >= self.end_ns:
@@ -84,6 +87,7 @@ class _Ceiling(_OpenLoop):
 
     @override
     def _begin(self, due: int, now: int) -> int:
+        """Postpone the later operations if this one is over `_LATE_NS_MAX` late, so that no burst follows a stall."""
         self._skipped_ns += max(0, now - due - _LATE_NS_MAX)
         return now
 

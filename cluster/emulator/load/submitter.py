@@ -1,4 +1,8 @@
-"""Turns the due operations of a load into puts and gets, and tells the observer and the load of their ends."""
+"""Turns the due operations of a load into puts and gets, and tells the observer and the load of their ends.
+
+A "bulk" is a group of operations in one call of `put_many` or `get_many`; the other operations are "singles".
+The due time of an operation (`due`, in ns) is the moment from which its latency counts.
+"""
 
 import random
 import time
@@ -38,7 +42,7 @@ _Tag = tuple[int, Any, int | None]
 
 
 class Submitter:
-    """Only one thread at a time may call `submit`. The answers arrive on the client's thread."""
+    """Submits a load's operations to the client. One thread at a time calls `submit`; answers come on the client's thread."""
 
     def __init__(
         self,
@@ -49,7 +53,7 @@ class Submitter:
         observer: Observer | None,
         timing: WriteTiming | None,
     ) -> None:
-        """The client needs the other methods of a `Client` only if the plan has reads or bulks."""
+        """`on_end` gets the operations that have ended. `client` must be a `Client` only if the plan has reads or bulks."""
         self._client = cast("Client", client)
         self._sink = sink_of(client)
         self._plan = plan
@@ -70,7 +74,10 @@ class Submitter:
         """Whether the workload has no more items."""
 
     def submit(self, dues: Iterable[int], count: int, bytes_max: int) -> None:
-        """Submit `count` gets or puts for each due time. Single puts leave as one list, which ends at `bytes_max`."""
+        """Submit `count` gets or `count` puts for each due time in `dues`.
+
+        If `count` is 1, the puts are collected and sent in one call. Collecting stops when they reach `bytes_max`.
+        """
         plan = self._plan
         observer = self._observer
         puts: list[TaggedPut] = []
@@ -88,7 +95,7 @@ class Submitter:
                     self._note_readable([key])
                 size = len(key) + len(value)
                 operation = None if observer is None else observer.submitted(key, value)
-                puts.append((key, value, (size, operation, due)))
+                puts.append((key, value, (size, operation, due)))  # the triple is its `_Tag`
                 puts_bytes += size
                 if puts_bytes >= bytes_max:
                     break
@@ -103,17 +110,19 @@ class Submitter:
         return bool(self._readable_keys) and self._rng.randrange(100) < self._plan.read_percent
 
     def _note_readable(self, keys: Iterable[bytes]) -> None:
+        """Remember written keys for later gets to choose from. The list stops growing at `OUTSTANDING_MAX` keys."""
         if len(self._readable_keys) < OUTSTANDING_MAX:
             self._readable_keys += keys
 
     def _get(self, count: int, due: int) -> None:
-        """Submit gets of `count` random keys as a bulk, or one get apart (`LoadPlan.reads_apart`)."""
+        """Submit gets of `count` random keys as a bulk, or a single get if `LoadPlan.reads_apart` is set."""
         plan = self._plan
         if plan.reads_apart:
             # Single gets share requests. Bulks of one would each take a place in the client's window.
             key = self._rng.choice(self._readable_keys)
             operation = None if self._observer is None else self._observer.submitted(key, None)
             future: ClientFuture[Any] = self._client.get_nowait(key, plan.timeout_s, mode=plan.mode)
+            # The `_Tag` has no bytes and no due time, because only the observer times this get.
             callback = partial(tell_listener, self._singles_ended, (0, operation, None))
         else:
             keys = self._rng.choices(self._readable_keys, k=count)
@@ -147,7 +156,7 @@ class Submitter:
         return [self._observer.submitted(key, value) for key, value in pairs]
 
     def _singles_ended(self, answers: Sequence[tuple[_Tag, Any]]) -> None:
-        """Report the ends of operations outside bulks. This is a `PutListener`."""
+        """Pass the answers of singles to the observer, and report them to `on_end` as one `Ended`. A `PutListener`."""
         observer = self._observer
         timing = self._timing
         now = time.monotonic_ns()
@@ -174,18 +183,22 @@ class Submitter:
         due: int,
         future: ClientFuture[BulkResult[Any]],
     ) -> None:
-        """Add a bulk's errors and acknowledgements to `ended`, and report it. A bulk of gets has no `items`."""
-        refusal = future.exception()
+        """Pass the answers of a finished bulk to the observer, add them to `ended`, and report that to `on_end`.
+
+        `items` are the keys and values of puts; empty for gets. `operations` are what the observer returned for them.
+        """
+        bulk_error = future.exception()
+        # The errors by index in the bulk. If the bulk has failed as a whole, every operation has that error.
         errors: Mapping[int, ClientError] = (
-            dict.fromkeys(range(ended.count), refusal) if refusal else future.result().errors
+            dict.fromkeys(range(ended.count), bulk_error) if bulk_error else future.result().errors
         )
         if self._observer is not None:
-            for place, operation in enumerate(operations):
-                answer = errors.get(place) or future.result()[place]
+            for index, operation in enumerate(operations):
+                answer = errors.get(index) or future.result()[index]
                 self._observer.answered(operation, answer)
         ended.errors += errors.values()
-        if items:
-            ended.failed_bytes = sum(len(part) for place in errors for part in items[place])
+        if items:  # add up the keys and values of the failed puts
+            ended.failed_bytes = sum(len(part) for index in errors for part in items[index])
         if len(errors) < ended.count:
             ended.acked_by_due[due] = ended.count - len(errors)
         self._on_end(ended)

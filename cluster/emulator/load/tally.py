@@ -37,16 +37,16 @@ class LatencyHistogram:
         self.longest_ns = max(self.longest_ns, other.longest_ns)
 
     def quantile_ms(self, fraction: float) -> float | None:
-        """Return the middle of the bucket with the quantile; None if nothing was counted."""
+        """Estimate a quantile (0.99 for p99) as the middle of its bucket, at most the longest latency; None if empty."""
         if not self.count:
             return None
-        left = nearest_rank(self.count, fraction)
+        remaining_rank = nearest_rank(self.count, fraction)
         for bucket in sorted(self._counts):
-            left -= self._counts[bucket]
-            if left <= 0:
+            remaining_rank -= self._counts[bucket]
+            if remaining_rank <= 0:
                 break
-        middle: float = 2 ** ((bucket + 0.5) / _BUCKETS_PER_DOUBLING)
-        return round(min(middle, self.longest_ns) / 1e6, 3)
+        middle_ns: float = 2 ** ((bucket + 0.5) / _BUCKETS_PER_DOUBLING)
+        return round(min(middle_ns, self.longest_ns) / 1e6, 3)
 
 
 class Ended(msgspec.Struct):
@@ -67,11 +67,14 @@ class Tally:
 
     def __init__(self) -> None:
         self.ended = 0
+        """Operations that were acknowledged or have failed."""
         self.ended_bytes = 0
         self.acked = 0
         self.acked_bytes = 0
         self.definite = 0
+        """Failed operations that were certainly not applied."""
         self.indefinite = 0
+        """Failed operations that may have been applied."""
         self.last_error: str | None = None
         self.last_answer_ns = 0
         self.latencies = LatencyHistogram()

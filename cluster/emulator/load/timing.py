@@ -2,6 +2,7 @@
 
 The nodes choose the writes to trace (`node.tracing.writes`), and the supervisor asks for them afterwards. A leader
 knows a write by the id of its request and by its revision, so these are the keys here.
+A "turn" is one pass of the client's thread, in which it sends the requests that it can.
 """
 
 import time
@@ -25,6 +26,7 @@ class WriteTiming:
         """When each write was submitted and answered (ns), by its revision."""
         self._ended_before: dict[int, tuple[int, int]] = {}
         self._forget_s = 0.0
+        """When `ended` next replaces `_ended_before`, its older generation."""
         self._sent: dict[int, int] = {}
         """When each request was sent (ns), by its id."""
         self._sent_before: dict[int, int] = {}
@@ -39,12 +41,16 @@ class WriteTiming:
             self._sent[request_id] = now
 
     def find(self, writes: Iterable[Sequence[int]]) -> list[tuple[int, int, ClientTimes]]:
-        """Return the request id, revision and times of those writes (request id, revision) that are the load's."""
+        """Look up traced writes, given as (request id, revision). Return both numbers and the times of each known one.
+
+        Each call also drops old times.
+        """
         found = []
         for request_id, revision in writes:
             sent = self._sent.get(request_id) or self._sent_before.get(request_id, 0)
             ended = self.ended.get(revision) or self._ended_before.get(revision, (0, 0))
             submitted, answered = ended
+            # A time is missing (0) or out of order if the write is another client's, or was forgotten.
             if 0 < submitted <= sent <= answered:
                 times = ClientTimes(submitted, self._offered_ns(submitted, sent), sent, answered)
                 found.append((request_id, revision, times))

@@ -1,8 +1,7 @@
-"""Keeps a long queue of writers in the load, where their puts can still be withdrawn.
+"""Queues puts in the load generator instead of at the leader, so that they can still be withdrawn.
 
 With one fsync per write, the puts of 1,000 writers take seconds. If all were sent, a change of the load would have to
-wait for them. A put waits here as long as it would have waited
-at the leader, so its latency is the same.
+wait for them. A put waits here as long as it would have waited at the leader, so its latency is the same.
 """
 
 import threading
@@ -22,7 +21,7 @@ AHEAD_S: Final = 0.25
 
 
 class SendWindow:
-    """A `PutSink` that sends `puts_min` puts ahead, plus as many as its target has answered in the last `ahead_s`.
+    """A `PutSink` that limits the puts in flight to `puts_min`, plus as many as were answered in the last `ahead_s`.
 
     It serves one run of a load, whose puts all have the same timeout and listener. Thread-safe.
     """
@@ -38,12 +37,14 @@ class SendWindow:
         """Guards the fields below. No listener runs while it is held."""
         self._waiting: deque[TaggedPut] = deque()
         self._size = puts_min
+        """The window: how many puts may be in flight."""
         self._in_flight = 0
         self._answered_s: deque[float] = deque()
+        """The time of each answer in the last `ahead_s`."""
         self._resized_s = time.monotonic()
 
     def put_each(self, puts: Sequence[TaggedPut], timeout_s: float, listener: PutListener) -> None:
-        """See `PutSink`."""
+        """Queue the puts, and send the oldest ones for which the window has room."""
         self._timeout_s = timeout_s
         self._listener = listener
         with self._lock:
@@ -72,6 +73,7 @@ class SendWindow:
         return admitted
 
     def _send(self, admitted: Sequence[TaggedPut]) -> None:
+        """Pass puts to the target, in lists of the size that it accepts. If it refuses a list, fail those puts."""
         for puts in batched(admitted, self._target.puts_max, strict=False):
             try:
                 self._target.put_each(puts, self._timeout_s, self._answered)
@@ -79,7 +81,7 @@ class SendWindow:
                 self._answered([(tag, error) for _, _, tag in puts])
 
     def _answered(self, answers: list[tuple[Any, Any]]) -> None:
-        """Resize the window, send the puts that now have room, and pass the answers on. An error withdraws the rest."""
+        """Resize the window, send the puts that now have room, and pass the answers on. An error fails all waiting puts."""
         for _, answer in answers:
             if isinstance(answer, Exception):
                 self.withdraw(str(answer))
@@ -89,6 +91,7 @@ class SendWindow:
             self._answered_s += [now_s] * len(answers)
             while self._answered_s[0] < now_s - self._ahead_s:
                 self._answered_s.popleft()
+            # Resize only at intervals, so that a burst of answers does not widen the window at once.
             if now_s >= self._resized_s + AHEAD_S:
                 self._size = self._puts_min + len(self._answered_s)
                 self._resized_s = now_s

@@ -6,9 +6,10 @@ Three sources. A *directory* gives one item per file, key = path below the direc
 with values that never repeat. The standard library of the running Python is the directory that
 every machine has.
 
-Order and keys depend on names and bytes only. A `#` in a name is doubled, so that no name can look
-like a part or a round of another. When an input ends before the run does, `rounds` goes on with
-`…#r000002`: every put writes a fresh key, whose version must end as 1 if it was applied once.
+A *round* is one pass over the input. Order and keys depend on names and bytes only.
+A `#` in a name is doubled, so that no name can look like a part or a round of another. When an input ends
+before the run does, `rounds` goes on with `…#r000002`: every put writes a fresh key, whose version must end as 1
+if it was applied once.
 """
 
 import hashlib
@@ -80,7 +81,10 @@ class Workload:
         return replace(self, read=read)
 
     def rounds(self) -> Iterator[Item]:
-        """Yield items without end. WorkloadError if reading the input fails."""
+        """Yield the items round after round, without end. Raises `WorkloadError` if reading the input fails.
+
+        Unless the workload `overwrites`, the keys of the later rounds end with the round's number, so that they are new.
+        """
         yield from self.read(1)
         for number in count(2):
             if self.overwrites:
@@ -124,13 +128,14 @@ def synthetic(keys: int, value_bytes: int, seed: int = 0) -> Workload:
     noise = random.Random(seed).randbytes(_NOISE_BYTES + value_bytes)
 
     def read(number: int) -> Iterator[Item]:
-        first = (number - 1) * keys
-        for serial in range(first, first + keys):
-            key = b"key-%08d" % (serial - first)
-            # A serial number makes the values different. The bytes after it cannot be compressed.
+        first_serial = (number - 1) * keys
+        for serial in range(first_serial, first_serial + keys):
+            key = b"key-%08d" % (serial - first_serial)
+            # A value is its unique serial number, then a slice of random bytes that cannot be compressed.
+            # The stride of 4,099 is prime, so the slices start at every offset before one repeats.
             offset = serial * 4_099 % _NOISE_BYTES
-            head = struct.pack("<Q", serial)[:value_bytes]
-            yield Item(key, head + noise[offset : offset + value_bytes - len(head)])
+            serial_bytes = struct.pack("<Q", serial)[:value_bytes]
+            yield Item(key, serial_bytes + noise[offset : offset + value_bytes - len(serial_bytes)])
 
     name = f"{keys} keys of {value_bytes} bytes"
     return Workload(name, keys, keys * value_bytes, read, overwrites=True)
@@ -163,7 +168,7 @@ def _from_directory(directory: Path, name: str) -> Workload:
 
 
 def _find(root: bytes) -> Iterator[_File]:
-    """Yield the readable regular files below a directory, by name."""
+    """Yield the regular files below a directory, by name, without `_SKIPPED_DIRECTORIES`. Raises `WorkloadError`."""
 
     def fail(error: OSError) -> None:
         raise _unreadable(error.filename, error) from error
@@ -176,6 +181,7 @@ def _find(root: bytes) -> Iterator[_File]:
                 continue  # a socket, a pipe, a dangling link
             if not os.access(path, os.R_OK):
                 raise WorkloadError(f"{os.fsdecode(path)}: cannot be read; check its permissions")
+            # A single "#" is reserved for the suffixes of chunks and rounds.
             key = os.path.relpath(path, root).replace(b"#", b"##")
             yield _File(path, _checked_key(key, path), os.stat(path).st_size)
 
@@ -211,6 +217,7 @@ def _from_lines(path: Path) -> Workload:
     if size == 0:
         raise WorkloadError(f"{path}: is empty; name a file with at least one line")
     raw_path = os.fsencode(path)
+    # A single "#" is reserved for the suffixes of chunks and rounds.
     name = _checked_key(os.fsencode(path.name).replace(b"#", b"##"), raw_path)
     items = value_bytes = 0
     for item in _read_lines(raw_path, name, size):
@@ -224,28 +231,32 @@ def _from_lines(path: Path) -> Workload:
 
 
 def _read_lines(path: bytes, name: bytes, size: int) -> Iterator[Item]:
-    """Yield the lines of the first `size` bytes without newlines. Long lines come in pieces."""
+    """Yield an item for each line in the first `size` bytes of a file, with the key `name:LINE` and no newline.
+
+    A line longer than `CHUNK_BYTES` gives several items, with the keys `name:LINE#PART`.
+    """
     try:
         with open(path, "rb", buffering=_SCAN_BYTES) as stream:
             line = 1
             part = 0  # the number of the piece within a long line; 0: the line is whole
-            left = size
-            while left:
-                piece = stream.readline(min(CHUNK_BYTES, left))
+            bytes_left = size
+            while bytes_left:
+                piece = stream.readline(min(CHUNK_BYTES, bytes_left))
                 if not piece:
                     raise WorkloadError(
                         f"{os.fsdecode(path)}: became shorter while it was read; start again"
                     )
-                left -= len(piece)
-                ended = piece.endswith(b"\n")
-                value = piece[:-1] if ended else piece
-                if part or (not ended and left):
+                bytes_left -= len(piece)
+                ends_line = piece.endswith(b"\n")
+                value = piece[:-1] if ends_line else piece
+                # The piece continues a long line, or begins one: it has no newline, and the file goes on.
+                if part or (not ends_line and bytes_left):
                     part += 1
                 suffix = b"#%06d" % part if part else b""
                 is_only_newline_of_long_line = part > 1 and not value
                 if not is_only_newline_of_long_line:
                     yield Item(name + b":%09d" % line + suffix, value)
-                if ended:
+                if ends_line:
                     line += 1
                     part = 0
     except OSError as error:

@@ -25,13 +25,16 @@ BYTES_MAX: Final = 64 << 20
 """Maximum size of one film: an hour of five nodes under load, at 5 pictures a second (20 KB per second)."""
 EVENTS_SHOWN: Final = 8
 GAP: Final = 8
-"""Cells. Moving the cursor takes as many bytes as writing these."""
+"""Moving the cursor takes about as many bytes as writing this many cells."""
 
 _PLAIN: Final = "\x1b[0m"
 _BEGIN: Final = f"\x1b[?25l{_PLAIN}\x1b[2J"
+"""Hides the cursor, resets the style and clears the screen."""
 _END: Final = f"{_PLAIN}\x1b[?25h"
+"""Resets the style and shows the cursor."""
 _STYLE: Final = re.compile("(\x1b\\[[0-9;]*m)")
 _Cell = tuple[str, str]
+"""One position on the screen: the escape codes of its style, and its character."""
 
 
 class Film(NamedTuple):
@@ -45,7 +48,7 @@ class Film(NamedTuple):
 
 
 def plain_picture(frame: ClusterFrame) -> str:
-    """Return a frame as status tables. This is the default drawing."""
+    """Draw a frame as plain text: its headline, its status table and its last events. This is the default drawing."""
     lines = [f"{_clock(event.unix_ms)}  {words(event)}" for event in frame.events[-EVENTS_SHOWN:]]
     picture = "\n".join([printable(headline(frame)), "", status_table(frame), "", *lines])
     return printable(picture, keep="\n")
@@ -65,7 +68,7 @@ def cast(
     """
     later_events = iter(events)
     event = next(later_events, None)
-    begin_ms = -1
+    begin_ms = -1  # the time of the first frame, once there is one
     time_s = 0.0
     used_bytes = 0
     previous_picture: list[str] = []
@@ -91,6 +94,7 @@ def cast(
             )
             break
         yield from lines
+    # Leave the terminal usable: the cursor is visible and in the last row.
     if begin_ms >= 0:
         yield _line(time_s, "o", f"\x1b[{film.height};1H{_END}")
 
@@ -116,7 +120,7 @@ def _line(time_s: float, code: str, text: str) -> str:
 
 
 def _picture_changes(before: list[str], after: list[str], width: int) -> str:
-    """Return the text that changes one picture into another."""
+    """Return the terminal output that changes one picture into another. An empty `before` clears the screen first."""
     output = "" if before else _BEGIN
     old_rows = before or [""] * len(after)
     for row, (old, new) in enumerate(zip(old_rows, after, strict=True)):
@@ -134,7 +138,7 @@ def _row_changes(row: int, old: list[_Cell], new: list[_Cell]) -> str:
     changed_columns = [column for column, cell in enumerate(new) if cell != old[column]]
     output = ""
     style = ""
-    last_written = -GAP
+    last_written = -GAP  # so that the first change always moves the cursor
     for column in changed_columns:
         if column - last_written >= GAP:
             if output:

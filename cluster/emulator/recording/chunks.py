@@ -3,7 +3,7 @@
     file      8 "RDREC001" · u32 length · u32 CRC-32 · header, a msgpack map · records
     record    u32 length · u32 CRC-32 of the rest · u8 kind · u64 unix_ms · u64 sequence · zlib of msgpack
 
-A run has one or more files, with the same `run` in their headers. A FULL record is an encoded frame with
+A run has one or more files ("chunks"), with the same `run` in their headers. A FULL record is an encoded frame with
 `events_to` in place of its events. A DELTA record has the changes against the last FULL of its file (see
 `_changed`). An EVENTS record is a list of events.
 
@@ -61,7 +61,7 @@ def is_chunk(path: Path) -> bool:
 
 
 def chunk_runs(place: Path) -> tuple[list[ChunkRun], list[str]]:
-    """Return the runs in a data directory, recording directory or file, and which files are unreadable."""
+    """Return the version 1 runs in a data directory, recording directory or file, and a message per unreadable file."""
     if place.is_file():
         paths = [place] if is_chunk(place) else []
     else:
@@ -95,11 +95,12 @@ def _header(start: bytes) -> tuple[str, RunHeader]:
 
 
 def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
-    """Return a temporary database with one run, and the damage found. Raises `CommandError`."""
+    """Load a run into a temporary database. Return it, and a message per damaged file. Raises `CommandError`."""
     database = open_temporary()
     damage = []
     try:
         with database:
+            # The only run in this database has the id 1.
             database.execute("INSERT INTO runs VALUES (1, ?, ?, ?, ?, ?)", astuple(run.header))
             for path in run.paths:
                 content = path.read_bytes()
@@ -115,7 +116,7 @@ def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
 
 
 def _insert(database: sqlite3.Connection, content: bytes) -> int:
-    """Add the records of one file to the database. Return the offset at which the readable ones end."""
+    """Add the records of one file to the database, as run 1. Return the offset at which the readable records end."""
     _magic, header_length, _crc = _HEAD.unpack_from(content)
     end: int = _HEAD.size + header_length
     [(last_ms,)] = database.execute("SELECT ifnull(max(unix_ms), 0) FROM frames").fetchall()
@@ -130,6 +131,7 @@ def _insert(database: sqlite3.Connection, content: bytes) -> int:
                 )
             else:
                 last_ms = max(last_ms, unix_ms)  # the clock may have been set back
+                # The columns are id, run, unix_ms, sequence, events_to (0: it is in the body), base and data.
                 added = database.execute(
                     "INSERT INTO frames VALUES (NULL, 1, ?, ?, 0, ?, ?)",
                     (last_ms, sequence, None if kind == _FULL else last_full_id, body),
@@ -153,11 +155,15 @@ def _records(content: bytes, offset: int) -> Iterator[tuple[int, int, int, bytes
 
 
 def frame_document(body: bytes, full: bytes | None) -> tuple[int, dict[str, Any]]:
-    """Return `events_to` and the encoded frame of a record. `full` is the base of a DELTA record."""
+    """Decode the body of a frame's record. Return the number of the frame's last event, and the frame as a dict.
+
+    For a DELTA record, `full` is the body of the FULL record that it changes; otherwise it is None.
+    """
     document = _unpacked(body) if full is None else _changed(_unpacked(full), _unpacked(body))
     for node in document["nodes"]:
         if node["snapshot"]:
             for group in node["snapshot"]["groups"]:
+                # Version 1 has another name for this field.
                 group["quiescent"] = group.pop("resting", False)
     return document.pop("events_to"), document
 
@@ -175,11 +181,11 @@ def _changed(old: Any, change: Any) -> Any:
     if isinstance(change, dict):
         keys = list(old)
         changes_by_key = {keys[position]: inner_change for position, inner_change in change.items()}
-    elif not isinstance(change, list):
+    elif not isinstance(change, list):  # a scalar
         return change
-    elif change[0] == 0:
+    elif change[0] == 0:  # [0, new value]
         return change[1]
-    else:
+    else:  # [1, {index: change}]
         changes_by_key = change[1]
     for key, item_change in changes_by_key.items():
         old[key] = _changed(old[key], item_change)

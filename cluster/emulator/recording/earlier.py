@@ -1,4 +1,7 @@
-"""Infers the commands of a run whose recording has none, from its frames and events."""
+"""Infers the commands of a run whose recording has none, from its frames and events.
+
+A `RecordedCommand` with a command line begins a fault. One with only a time and a fault's number ends that fault.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import count
@@ -19,8 +22,7 @@ _LATER_MS: Final = (0, 200, 1_000)
 def inferred_commands(recording: Recording, names: NodeNames) -> list[RecordedCommand]:
     """Return the commands that began and ended the faults of a run, in the order of time.
 
-    A fault is known from a frame that shows it, or else from the event of a process that a user
-    ended or froze.
+    Most faults are listed in the frames. A kill, stop or pause that no listed fault explains is inferred from its event.
     """
     events = recording.events()
     if all(event.cause != "user" for event in events):
@@ -31,12 +33,16 @@ def inferred_commands(recording: Recording, names: NodeNames) -> list[RecordedCo
         if frame := recording.frame_from(unix_ms):
             active = {fault.number: fault for fault in frame.faults}
             faults |= active
+            # A fault has ended at the first frame that no longer lists it.
             ended_ms |= dict.fromkeys(
                 faults.keys() - active.keys() - ended_ms.keys(), frame.unix_ms
             )
 
     def is_explained(event: Event) -> bool:
-        """Tell whether a known fault on the event's node can have caused the event."""
+        """Tell whether a fault that was active on the event's node can have caused the event.
+
+        Network, clock and client faults never end or freeze a process, so they do not count.
+        """
         return any(
             event.node in fault.nodes
             and not fault.action.startswith(("net-", "clock-", "client-"))
@@ -44,6 +50,7 @@ def inferred_commands(recording: Recording, names: NodeNames) -> list[RecordedCo
             for number, fault in faults.items()
         )
 
+    # Keep all events that end a fault (`_ENDS`), because `_of_processes` pairs them with the beginnings.
     unexplained = [
         event
         for event in events
@@ -75,7 +82,7 @@ def _of_processes(
         )
         end = next(ends, None)
         if end is not None and end.kind == "removed":
-            continue  # the knob `nodes` shows it
+            continue  # no fault: the node left the cluster, which the knob `nodes` records
         yield RecordedCommand(event.unix_ms, f"node {_VERBS[event.kind]} {name}", name, number)
         if end is not None:
             yield RecordedCommand(end.unix_ms, fault=number)

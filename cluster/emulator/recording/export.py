@@ -20,5 +20,6 @@ def documents(frames: Iterable[ClusterFrame], events: Iterable[Event]) -> Iterat
         if isinstance(frame_or_event, Event):
             yield {"schema": EXPORT_SCHEMA, "type": "event"} | asdict(frame_or_event)
         else:
-            bare = user_document(frame_or_event.with_events(()))
-            yield {"schema": EXPORT_SCHEMA, "type": "frame", "frame": bare}
+            # The events have their own lines, so the frame leaves them out.
+            frame_document = user_document(frame_or_event.with_events(()))
+            yield {"schema": EXPORT_SCHEMA, "type": "frame", "frame": frame_document}

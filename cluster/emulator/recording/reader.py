@@ -2,6 +2,10 @@
 
 Each question is a short query, so that the recorder of a running cluster never waits for a reader. The reader
 skips frames that are damaged, or that the recorder has just deleted.
+
+A run lasts from the start of a supervisor to its end, and a frame is the cluster's status at one moment. A frame's `key`
+is its `id` in the table `frames`. A chain is up to `CHAIN_MAX` frames, each compressed against the one before it.
+Runs of version 1 are in "chunk" files instead of SQLite (`cluster.emulator.recording.chunks`), and are numbered first.
 """
 
 import sqlite3
@@ -66,7 +70,7 @@ class RunSummary:
 
 def list_recordings(place: Path) -> list[RunSummary]:
     """Return the runs in a data directory, a recording directory or one file, oldest first."""
-    chunked, _damage = chunk_runs(place)
+    version_1_runs, _damage = chunk_runs(place)
     summaries = [
         RunSummary(
             number=number,
@@ -76,7 +80,7 @@ def list_recordings(place: Path) -> list[RunSummary]:
             bytes=sum(path.stat().st_size for path in run.paths),
             paths=tuple(run.paths),
         )
-        for number, run in enumerate(chunked, 1)
+        for number, run in enumerate(version_1_runs, 1)
     ]
     opened = _open_at(place)
     if opened is None:
@@ -113,7 +117,10 @@ def _path_at(place: Path) -> Path | None:
 def _rows(
     database: sqlite3.Connection, path: Path, query: str, parameters: Iterable[Any] = ()
 ) -> list[Any]:
-    """Run a query, and return all its rows at once, because an open query would make the recorder's log grow."""
+    """Run a query, and return all its rows. Raises `CommandError` if the file at `path` cannot be read.
+
+    The rows are fetched at once, because SQLite cannot reset the recorder's write-ahead log while a query is open.
+    """
     try:
         return database.execute(query, tuple(parameters)).fetchall()
     except READ_ERRORS as error:
@@ -134,19 +141,21 @@ class Recording(Closing):
     def __init__(
         self, path: Path, database: sqlite3.Connection, number: int | None, *, earlier: int = 0
     ) -> None:
-        """Read a run from an open file. `close` also closes the file. See `open`.
+        """Read the run `number` (None: the newest) from `database`, which `close` closes. Usually called by `open`.
 
-        `earlier` runs are in other files, and come first in the numbering.
+        `earlier` is the number of runs in other files, which come first in the numbering.
         """
         runs = _rows(database, path, "SELECT * FROM runs ORDER BY id")
         count = earlier + len(runs)
         self.number = count if number is None else number
         if not earlier < self.number <= count:
             raise _no_run(path, number, count)
+        # A row is the run's id in this file, followed by the fields of `RunHeader`.
         self._run, *header = runs[self.number - earlier - 1]
         self._is_converted = False
         """Whether `frames.data` has the records of version 1."""
         self._chunk_damage: tuple[str, ...] = ()
+        """Messages about damaged files of version 1."""
         self.header = RunHeader(*header)
         self.path = path
         self._database = database
@@ -156,12 +165,13 @@ class Recording(Closing):
 
     @classmethod
     def open(cls, place: Path, number: int | None = None) -> Self:
-        """Open a data directory, recording directory or file: the newest run, or that `number`.
+        """Open the run `number`, or the newest, in a data directory, recording directory or file.
 
-        `CommandError`: there is no recording (unknown), the file is not a recording (usage), or it is
-        damaged or has a newer version (unfit).
+        Raises `InconclusiveError` if there is no such run, `UsageError` if the file is not a recording, and
+        `UnfitEnvironmentError` if it is damaged or has a newer version.
         """
         version_1_runs, damage = chunk_runs(place)
+        # Runs of version 1 come first in the numbering. The newest run may be one of them, or in the SQLite file.
         if version_1_runs and number is None:
             number = len(list_recordings(place))
         if number is not None and 1 <= number <= len(version_1_runs):
@@ -193,12 +203,12 @@ class Recording(Closing):
 
     @property
     def damage(self) -> tuple[str, ...]:
-        """Return the damage that SQLite finds, as text. This reads the whole file."""
+        """A message for each problem in the files of version 1, and for up to three that SQLite finds. Reads the whole file."""
         try:
             found = _rows(self._database, self.path, "PRAGMA quick_check(3)")
         except CommandError as error:
             return (str(error),)
-        problems = (f"{self.path}: {words}" for (words,) in found if words != "ok")
+        problems = (f"{self.path}: {message}" for (message,) in found if message != "ok")
         return (*self._chunk_damage, *problems)
 
     # --- frames -----------------------------------------------------------------------
@@ -223,6 +233,7 @@ class Recording(Closing):
 
     def frame_from(self, unix_ms: int) -> ClusterFrame | None:
         """Return the oldest frame from that time on; None if there is none."""
+        # A damaged frame makes the rest of its chain unreadable, so look one frame further than a whole chain.
         condition = f"AND unix_ms >= ? ORDER BY unix_ms, sequence LIMIT {CHAIN_MAX + 1}"
         return next(
             self._readable_frames(key for (key,) in self._select_frames("id", condition, unix_ms)),
@@ -247,21 +258,20 @@ class Recording(Closing):
     def thinned(
         self, step_ms: int, start_ms: int = 0, end_ms: int | None = None
     ) -> Iterator[ClusterFrame]:
-        """Yield a selection of the frames from one time to another.
+        """Yield frames that are at least `step_ms` apart, from `start_ms` to `end_ms` (None: to the end).
 
-        These are frames at least `step_ms` apart, the first frame after each event, and the last
-        frame.
+        The first frame after each event and the last frame are always included.
         """
         condition = "AND unix_ms BETWEEN ? AND ? ORDER BY unix_ms, sequence"
         rows = self._select_frames(
             "unix_ms, id", condition, start_ms, max(start_ms, end_ms or 1 << 62)
         )
         times = [unix_ms for unix_ms, _ in rows]
-        required = {bisect_left(times, event.unix_ms) for event in self.events()}
-        required.add(len(times) - 1)
-        last_ms = -step_ms
+        required_positions = {bisect_left(times, event.unix_ms) for event in self.events()}
+        required_positions.add(len(times) - 1)
+        last_ms = -step_ms  # so that the first frame is included
         for position, (unix_ms, key) in enumerate(rows):
-            if unix_ms >= last_ms + step_ms or position in required:
+            if unix_ms >= last_ms + step_ms or position in required_positions:
                 last_ms = unix_ms
                 yield from self._readable_frames([key])
 
@@ -272,6 +282,7 @@ class Recording(Closing):
 
     def _newest(self, condition: str = "", *parameters: int) -> ClusterFrame | None:
         """Return the newest readable frame that meets an SQL condition."""
+        # A damaged frame makes the rest of its chain unreadable, so look one frame further than a whole chain.
         order = f"ORDER BY unix_ms DESC, sequence DESC LIMIT {CHAIN_MAX + 1}"
         found = self._select_frames("id", f"{condition} {order}", *parameters)
         return next(self._readable_frames(key for (key,) in found), None)
@@ -298,8 +309,9 @@ class Recording(Closing):
         return frame.with_events(self._events_to(events_to))
 
     def _document(self, key: int) -> tuple[int, object]:
-        """Return the number of a frame's last event, and the encoded frame."""
+        """Return the number of a frame's last event, and the frame as the plain values that `ClusterFrame.decode` takes."""
         if self._is_converted:
+            # A record of version 1 may hold only the changes against the record `base`, so fetch both.
             base_data = "(SELECT data FROM frames AS other WHERE other.id = frames.base)"
             body, base = self._select_frames(f"data, {base_data}", "AND id = ?", key)[0]
             return frame_document(body, base)
@@ -318,7 +330,7 @@ class Recording(Closing):
     # --- messages ---------------------------------------------------------------------
 
     def messages(self, start_ms: int = 0, end_ms: int | None = None) -> list[MessageRecord]:
-        """Return the messages that were sent from one time to another, both included, with their last fates.
+        """Return the messages that were sent from one time to another, both included, each in its final state.
 
         Recordings before version 3 have none. A damaged part is shown as a gap.
         """
@@ -346,26 +358,28 @@ class Recording(Closing):
         return tuple(self._events)
 
     def commands(self) -> list[RecordedCommand]:
-        """Return the verbs that users gave, oldest first. Earlier releases recorded none. Raises `CommandError`."""
+        """Return the users' commands, oldest first. Earlier releases recorded none. Raises `CommandError`."""
         if not _rows(self._database, self.path, "PRAGMA table_info(commands)"):
             return []
-        # An earlier release deletes a run without its commands, and uses its number again.
+        # Skip commands from before this run began: an earlier release of raftdeck may have deleted a run, left its
+        # commands behind, and reused its id.
         query = "SELECT * FROM commands WHERE run = ? AND unix_ms >= ? ORDER BY unix_ms, rowid"
         rows = _rows(self._database, self.path, query, (self._run, self.header.started_unix_ms))
         try:
+            # The first two columns, `run` and `frame`, are not fields of `RecordedCommand`.
             return msgspec.convert([row[2:] for row in rows], list[RecordedCommand])
         except msgspec.ValidationError:
             raise UnfitEnvironmentError(f"{self.path}: its commands are damaged") from None
 
     def _read_events(self) -> None:
-        """Read the events that are newer than the last known one."""
+        """Append the events that were recorded since the last call to `_events`, without the damaged ones."""
         last = self._events[-1].sequence if self._events else 0
         query = "SELECT * FROM events WHERE run = ? AND sequence > ? ORDER BY sequence"
         rows = _rows(self._database, self.path, query, (self._run, last))
         self._events += [event for row in rows if (event := _event(row)) is not None]
 
     def _events_to(self, sequence: int) -> tuple[Event, ...]:
-        """Return the events that a frame showed: the newest ones up to a number."""
+        """Return the events that a frame showed: the last `EVENTS_MAX` up to the event number `sequence`."""
         if not self._events or self._events[-1].sequence < sequence:
             self._read_events()
         end = bisect_right(self._events, sequence, key=lambda event: event.sequence)
@@ -381,7 +395,7 @@ def _messages(first_ms: int, data: bytes) -> list[MessageRecord]:
 
 
 def _event(row: Sequence[Any]) -> Event | None:
-    """Return the event of a row; None if it is damaged."""
+    """Return the event in a row of `events`, whose first column is the run and is skipped; None if it is damaged."""
     try:
         return msgspec.convert(dict(zip(_EVENT_FIELDS, row[1:], strict=True)), Event)
     except msgspec.ValidationError:

@@ -136,9 +136,9 @@ class RecordedCommand(NamedTuple):
 
 
 def open_to_read(path: Path) -> sqlite3.Connection | None:
-    """Open a recording; None if nothing was written yet.
+    """Open a recording read-only; None if nothing was written yet.
 
-    `CommandError`: it is not a recording (usage), has a newer version, or cannot be read (unfit).
+    Raises `UsageError` if the file is not a recording, and `UnfitEnvironmentError` if it is too new or unreadable.
     """
     database = _connect(path, "ro")
     try:
@@ -156,9 +156,9 @@ def open_to_read(path: Path) -> sqlite3.Connection | None:
 
 
 def open_to_write(path: Path) -> sqlite3.Connection:
-    """Open a recording, and create its tables if it is new.
+    """Open a recording for writing. Create the tables of a new file, and add those that an older version lacks.
 
-    `sqlite3.Error`: the disk refuses. `CommandError`: the file is not a recording of this version.
+    Raises `sqlite3.Error` if the disk fails, and `CommandError` if the file is not a recording or is too new.
     """
     database = _connect(path, "rwc")
     try:
@@ -168,9 +168,10 @@ def open_to_write(path: Path) -> sqlite3.Connection:
         if _check(database, path) < VERSION:
             database.executescript(_UPGRADE)
         database.executescript(_COMMANDS)
-        # A power cut may cost some seconds, but never the file.
+        # With NORMAL, a power cut may lose the last seconds, but cannot corrupt the file.
         database.execute("PRAGMA synchronous = NORMAL")
-        database.execute("PRAGMA secure_delete = OFF")  # some systems overwrite deleted rows
+        # Some builds of SQLite overwrite deleted rows by default, which costs extra writes.
+        database.execute("PRAGMA secure_delete = OFF")
     except BaseException:
         database.close()
         raise
@@ -187,9 +188,10 @@ def open_temporary() -> sqlite3.Connection:
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
     """Open a SQLite file in the mode "ro" (read only) or "rwc" (read, write and create)."""
     uri = f"{path.absolute().as_uri()}?mode={mode}"
-    log = path.with_name(f"{path.name}-wal")
-    if mode == "ro" and not log.exists() and not os.access(path.parent, os.W_OK):
-        # The directory is read-only, so SQLite could not create its lock file.
+    wal_path = path.with_name(f"{path.name}-wal")
+    if mode == "ro" and not wal_path.exists() and not os.access(path.parent, os.W_OK):
+        # SQLite cannot create its lock file in a read-only directory, and needs none for an immutable file.
+        # Without a write-ahead log, no recorder has the file open.
         uri += "&immutable=1"
     database = sqlite3.connect(uri, uri=True, timeout=BUSY_S, check_same_thread=False)
     database.text_factory = _text
@@ -211,6 +213,7 @@ def _check(database: sqlite3.Connection, path: Path) -> int:
     [(version,)] = database.execute("PRAGMA user_version").fetchall()
     if application != _APPLICATION:
         raise UsageError(f"{path}: not a raftdeck recording")
+    # Version 2 is the first that uses SQLite.
     if not 2 <= version <= VERSION:
         raise UnfitEnvironmentError(
             f"{path}: version {version} is newer than {VERSION}, the newest that this raftdeck reads;"
@@ -228,14 +231,11 @@ def unreadable(path: Path, error: Exception) -> CommandError:
 
 
 def compress(packed: bytes, base: bytes) -> bytes:
-    """Return the bytes of a frame as stored in `frames.data`.
-
-    `base`: the bytes of another frame, or none.
-    """
+    """Compress bytes for a `data` column. `base` is the dictionary for zlib: the previous frame's bytes, or empty."""
     compressor = zlib.compressobj(_LEVEL, zdict=base)
     return compressor.compress(packed) + compressor.flush()
 
 
 def decompress(data: bytes, base: bytes) -> bytes:
-    """Return the bytes of a frame, at most `FRAME_BYTES_MAX`. `zlib.error`: they are damaged."""
+    """Undo `compress` with the same `base`, up to `FRAME_BYTES_MAX` bytes. Raises `zlib.error` for damaged data."""
     return zlib.decompressobj(zdict=base).decompress(data, FRAME_BYTES_MAX)

@@ -9,6 +9,9 @@ the file has reached its bound, the oldest frames are deleted, whichever run the
 ones take their place. A killed supervisor loses the frame that it was writing, a power cut the last
 seconds. A copy of the file alone lacks at most the last five seconds.
 
+A frame is the cluster's status at one moment. A chain is up to `CHAIN_MAX` frames, each compressed against the one before
+it (its `base`). A run lasts from the start of a supervisor to its end.
+
 Arithmetic: a frame of 11 nodes under load takes 1.8 KB. At 10 Hz, while a dashboard is open, 64 MiB hold
 the last 50 minutes; at 1 Hz the last eight hours.
 """
@@ -102,9 +105,10 @@ class Recorder:
         *,
         messages: Sequence[MessageRecord] = (),
     ) -> bool:
-        """Take an encoded frame, which must not change any more, and the events and messages since the last one.
+        """Queue an encoded frame for writing, with the events and messages since the previous frame. Never blocks.
 
-        Returns False if the frame was dropped. Then pass them again with the next one.
+        The caller must not change `frame` afterwards. Returns False if the queue is full and the frame was dropped;
+        the caller then passes these events and messages again with the next frame.
         """
         try:
             self._queue.put_nowait((frame, events, messages))
@@ -114,7 +118,7 @@ class Recorder:
         return True
 
     def note(self, command: RecordedCommand) -> None:
-        """Write a command with the next frame."""
+        """Queue a user's command, which is written with the next frame. Drop it if `COMMANDS_MAX` are waiting."""
         if len(self._writer.commands) < COMMANDS_MAX:
             self._writer.commands.append(command)
 
@@ -126,8 +130,8 @@ class Recorder:
         return self._writer.news.popleft() if self._writer.news else None
 
     def close(self) -> None:
-        """Write the queue, unless the disk hangs, and end the thread."""
-        with contextlib.suppress(queue.Full):  # it hangs, and will end with the process
+        """Let the thread write the queued frames and end. If the disk hangs, give up after a timeout."""
+        with contextlib.suppress(queue.Full):  # the thread hangs, and ends with the process
             self._queue.put(None, timeout=CLOSE_S)
         self._thread.join(CLOSE_S)
 
@@ -136,23 +140,27 @@ class Recorder:
         written_s = time.monotonic()
         while (item := self._queue.get()) is not None:
             if time.monotonic() - written_s > _IDLE_S:
-                time.sleep(_TURN_S)  # lets the main thread finish its turn without GIL contention
+                # There is no backlog, so let the main thread finish its loop pass without contention for the GIL.
+                time.sleep(_TURN_S)
             self._writer.write(*item)
             written_s = time.monotonic()
         self._writer.close()
 
 
 class _Writer:
-    """The SQLite file. Only for the recorder's thread."""
+    """Writes frames into the SQLite file, and opens it again after a failure. Runs on the recorder's thread."""
 
     def __init__(self, directory: Path, header: RunHeader, bytes_max: int) -> None:
         self.failures = 0
         self.stopped = False
+        """True from a failure until the next successful write."""
         self.news: deque[str] = deque()
+        """Messages for the user, which `Recorder.news` takes."""
         self.commands: list[RecordedCommand] = []
-        """Those that are not written yet. The main thread appends to it."""
+        """Commands that are not written yet. The main thread appends to it."""
         self._news_left = NEWS_MAX
         self._missing = 0
+        """Frames that were not written since the last successful write."""
         self._path = directory / RECORDING_FILE
         self._header = header
         self._bytes_max = bytes_max
@@ -165,6 +173,7 @@ class _Writer:
         self._base: tuple[int, bytes] | None = None
         """The last frame, with which the next one is compressed: its `id` and its bytes."""
         self._chained = 0
+        """The number of frames in the current chain."""
         self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
         """Events that are not written yet."""
         self._gap: MessageRecord | None = None
@@ -176,8 +185,13 @@ class _Writer:
     def write(
         self, frame: dict[str, Any], events: Sequence[Event], messages: Sequence[MessageRecord] = ()
     ) -> None:
-        """Write a frame and the events before it. A failure is counted, and tried again later."""
+        """Write a frame in one transaction, with its messages and all pending events and commands.
+
+        After a failure, frames and messages are dropped for `RETRY_S`. Events and commands wait for the next success.
+        """
         self._events += events
+        # Prepare a marker for these messages in case they are lost. A successful write discards it; otherwise it is
+        # written before later messages.
         if self._gap is not None:
             messages = (self._gap, *messages)
         elif messages:
@@ -185,7 +199,7 @@ class _Writer:
         if self._database is None and time.monotonic() < self._retry_at:
             self._missing += 1
             return
-        commands = self.commands[:]
+        commands = self.commands[:]  # a copy, because the main thread may append meanwhile
         try:
             if self._database is None:
                 self._database = self._open()
@@ -193,11 +207,11 @@ class _Writer:
                 raise self._replaced()
             with self._database:
                 self._make_room(self._database)
-                key = self._insert(self._database, frame)
-                self._insert_messages(self._database, key, messages)
+                frame_id = self._insert(self._database, frame)
+                self._insert_messages(self._database, frame_id, messages)
                 self._database.executemany(
                     "INSERT INTO commands VALUES (?, ?, ?, ?, ?, ?, ?)",
-                    [(self._run, key, *command) for command in commands],
+                    [(self._run, frame_id, *command) for command in commands],
                 )
             self._inodes = self._inodes or self._current_inodes()
         except (OSError, CommandError, *READ_ERRORS) as error:
@@ -223,8 +237,8 @@ class _Writer:
                 database.close()
 
     def _checkpoint(self, database: sqlite3.Connection) -> None:
-        """Move the write-ahead log into the file when that is due. It waits for no reader."""
-        if self._events:
+        """Copy SQLite's write-ahead log into the main file when that is due, without waiting for readers."""
+        if self._events:  # events should reach the main file sooner than frames
             self._checkpoint_interval_s = _SETTLE_EVENTS_S
         if time.monotonic() - self._checkpointed_at >= self._checkpoint_interval_s:
             with contextlib.suppress(*READ_ERRORS):  # the frames are safe in the log
@@ -241,11 +255,13 @@ class _Writer:
         log_bytes = self._bytes_max // _LOG_SHARE
         database.execute(f"PRAGMA wal_autocheckpoint = {max(1, log_bytes // PAGE_BYTES)}")
         database.execute(f"PRAGMA journal_size_limit = {log_bytes}")
+        # After a failure, the file may already have this run. Otherwise the run gets the next free id.
         this_run = "SELECT id FROM runs WHERE supervisor_pid = ? AND started_unix_ms = ?"
-        origin = (self._header.supervisor_pid, self._header.started_unix_ms)
+        run_identity = (self._header.supervisor_pid, self._header.started_unix_ms)
         next_free = "SELECT ifnull(max(id), 0) + 1 FROM runs"
         rows = (
-            database.execute(this_run, origin).fetchall() or database.execute(next_free).fetchall()
+            database.execute(this_run, run_identity).fetchall()
+            or database.execute(next_free).fetchall()
         )
         self._run = rows[0][0]
         self._inodes = ()
@@ -256,6 +272,7 @@ class _Writer:
         inodes = self._current_inodes()
         if self._inodes:
             return inodes != self._inodes
+        # Before the first write there are no inodes to compare with, so only a missing file can be detected.
         database_inode, _log_inode = inodes
         return database_inode == 0
 
@@ -270,13 +287,14 @@ class _Writer:
         return tuple(inodes)
 
     def _make_room(self, database: sqlite3.Connection) -> None:
-        """Delete the oldest frames until the file is below its limit, with the rows that only they needed.
+        """Delete the oldest frames until the file is below its limit, and the rows that only those frames needed.
 
-        Frames that are compressed together go together: a frame without a `base` begins the next
-        chain.
+        Whole chains are deleted, because a frame cannot be read without its `base`. The newest chain always stays.
         """
+        # The write-ahead log and its index each get one share of the limit.
         room = self._bytes_max - 2 * self._bytes_max // _LOG_SHARE
         while _used_bytes(database) > room:
+            # A frame without a base begins a chain. Delete everything before the second chain.
             deleted = database.execute(
                 "DELETE FROM frames WHERE id <"
                 " (SELECT id FROM frames WHERE base IS NULL ORDER BY id LIMIT 1 OFFSET 1)"
@@ -285,6 +303,7 @@ class _Writer:
                 return
             database.execute("DELETE FROM messages WHERE frame < (SELECT min(id) FROM frames)")
             database.execute("DELETE FROM commands WHERE frame < (SELECT min(id) FROM frames)")
+            # Keep the EVENTS_MAX events that the oldest remaining frame shows.
             database.execute(
                 "DELETE FROM events WHERE (run, sequence) <="
                 " (SELECT run, events_to - ? FROM frames ORDER BY id LIMIT 1)",
@@ -305,16 +324,24 @@ class _Writer:
             [(run, *astuple(event)) for event in self._events],
         )
         self._last_ms = max(self._last_ms, frame["unix_ms"])  # the clock may have been set back
+        # The events have their own table, so the frame keeps only the number of its last event.
         events_to = frame["events"][-1]["sequence"] if frame["events"] else 0
         packed = msgpack.packb(frame | {"events": []})
-        if self._chained >= CHAIN_MAX:
+        if self._chained >= CHAIN_MAX:  # begin a new chain
             self._base = None
             self._chained = 0
-        key, base = self._base or (None, b"")
+        base_id, base_bytes = self._base or (None, b"")
         added = database.execute(
             "INSERT INTO frames (run, unix_ms, sequence, events_to, base, data)"
             " VALUES (?, ?, ?, ?, ?, ?)",
-            (run, self._last_ms, frame["sequence"], events_to, key, compress(packed, base)),
+            (
+                run,
+                self._last_ms,
+                frame["sequence"],
+                events_to,
+                base_id,
+                compress(packed, base_bytes),
+            ),
         )
         self._base = (added.lastrowid or 0, packed)
         self._chained += 1
@@ -338,13 +365,14 @@ class _Writer:
     def _fail(self, error: Exception) -> None:
         """Count a frame that was not written, and close the file until the next try.
 
-        A damaged file is set aside. Only the first failure in a row is reported.
+        A damaged or incompatible file is renamed. Only the first failure in a row is reported to the user.
         """
         self.failures += 1
         self._missing += 1
         self._retry_at = time.monotonic() + RETRY_S
         self.close()
         self._base = None
+        # SQLite reports corruption as exactly `DatabaseError`. Subclasses stand for other failures, such as a full disk.
         is_damaged = type(error) is sqlite3.DatabaseError or isinstance(error, UnicodeDecodeError)
         if isinstance(error, CommandError) or is_damaged:
             self._set_aside()
@@ -360,17 +388,18 @@ class _Writer:
                 path = self._path.with_name(self._path.name + suffix)
                 if path.exists():
                     path.replace(path.with_name(f"unreadable.db{suffix}"))
-            self._retry_at = 0.0
+            self._retry_at = 0.0  # the next frame can try at once
 
     def _report(self, words: str) -> None:
-        """Store a message for the supervisor. At most `NEWS_MAX` are stored, because a disk may fill up again and again."""
+        """Queue a message for the user. A run gets at most `NEWS_MAX`, because a disk may fill up again and again."""
         if self._news_left:
             self._news_left -= 1
             self.news.append(words)
 
 
 def delete_recordings(runs: Sequence[RunSummary]) -> None:
-    """Delete runs, which must be the oldest ones of `list_recordings`. `CommandError`: the disk or SQLite refuses."""
+    """Delete runs, which must be the oldest ones of `list_recordings`, in its order. Raises `CommandError`."""
+    # A run of version 1 has its own files, and the key 0. The other runs are rows of one SQLite file.
     version_1_paths = [path for run in runs if not run.key for path in run.paths]
     for path in version_1_paths:
         try:
@@ -382,10 +411,7 @@ def delete_recordings(runs: Sequence[RunSummary]) -> None:
 
 
 def delete_runs(path: Path, last: int) -> None:
-    """Delete the runs up to a number, and return their space to the disk.
-
-    `CommandError`: SQLite refuses.
-    """
+    """Delete the runs with ids up to and including `last`, and shrink the file. Raises `CommandError`."""
     try:
         with contextlib.closing(open_to_write(path)) as database:
             with database:
@@ -394,7 +420,8 @@ def delete_runs(path: Path, last: int) -> None:
                 database.execute("DELETE FROM messages WHERE run <= ?", [last])
                 database.execute("DELETE FROM commands WHERE run <= ?", [last])
                 database.execute("DELETE FROM runs WHERE id <= ?", [last])
-            database.executescript("PRAGMA incremental_vacuum")  # `execute` releases only one page
+            # `executescript` runs the pragma to its end. `execute` would release only one page.
+            database.executescript("PRAGMA incremental_vacuum")
     except READ_ERRORS as error:
         raise unreadable(path, error) from None
 
