@@ -10,6 +10,9 @@
 Cluster id, name, nodes and groups are fixed when the data directory is made, and only `tune` changes the engine.
 The rest may change from one `up` to the next.
 
+The *kind* of a cluster is what its nodes run: raftdeck's own Raft, a user's program (`guests`), or a real server.
+A server is described by a *recipe*, which may divide the nodes into *parts*, such as an application and its etcd.
+
 Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to version 6, `strict`, `realistic` and
 `kafka_dead_brokers` are not read, because such a file does not tell a choice from a default.
 """
@@ -132,10 +135,11 @@ class ClusterSpec(NodeSettings):
     """Its port on 127.0.0.1; 0: any free port."""
 
     def __post_init__(self) -> None:
-        """Check every field. The first wrong one raises `UsageError`."""
+        """Check every field, and normalize a few, such as `data_dir`. The first wrong one raises `UsageError`."""
         if problem := first_problem(self):
             raise UsageError(problem)
-        if not self.members:  # a restored cluster begins again with its first nodes
+        # Without `members`, as after a restore, the cluster has its first nodes, so earlier voters no longer apply.
+        if not self.members:
             object.__setattr__(self, "last_voters", ())
         self._check_learners()
         check_name(self.name)
@@ -147,20 +151,22 @@ class ClusterSpec(NodeSettings):
             self._prepare_for_hosts()
         object.__setattr__(self, "data_dir", _absolute_data_dir(self.data_dir))
         try:
-            self.node_config(1, Path("/"))  # its constructor checks how the nodes' settings combine
+            # `NodeConfig` checks how the nodes' settings combine. Any node number and run directory will do.
+            self.node_config(1, Path("/"))
         except ConfigError as error:
             raise UsageError(str(error)) from None
         self._check_kind()
         self._check_services()
 
     def _prepare_for_hosts(self) -> None:
-        """Check `on`, and choose a TCP port if there is none: nodes on different hosts need one."""
+        """Check the settings for nodes on Ray (`on`), and choose a `tcp_port` if none is set: remote nodes need TCP."""
         if self.kind is not DEFAULT_KIND:
             raise UsageError(f"--on: {self.kind.title} runs only on this machine")
         check_on(self.on)
         if not self.tcp_port:
             # Ray's own ports are below 20,000, and Linux gives those from 32,768 to outgoing connections.
             object.__setattr__(self, "tcp_port", SystemRandom().randrange(20_000, 32_000))
+        # A node's other channels use the ports that follow, so leave room below 65,535.
         _require("tcp_port", self.tcp_port, Between(1, 65_000))
 
     def _check_learners(self) -> None:
@@ -175,6 +181,7 @@ class ClusterSpec(NodeSettings):
 
     def _check_services(self) -> None:
         """Raise `UsageError` if these nodes cannot support the registry or Flight."""
+        # Both services reach the nodes through raftdeck's clients, which other kinds of node do not serve.
         if self.services and self.kind.lacks("clients"):
             text = f"it needs raftdeck's own nodes, and this cluster runs {self.kind.title}"
             raise UsageError(f"{self.services[0]}: {text}")
@@ -223,7 +230,7 @@ class ClusterSpec(NodeSettings):
 
     @property
     def names(self) -> NodeNames:
-        """The names of the nodes, for everything that people read."""
+        """The names of the nodes, for everything that people read. If the kind counts from zero, the last node is n0."""
         return NodeNames(self.nodes if self.kind.counts_from_zero else 0)
 
     @property
@@ -240,7 +247,10 @@ class ClusterSpec(NodeSettings):
         return found[1] or HOST, int(found[2])
 
     def require_local(self, what: str) -> None:
-        """Raise `UsageError` if the files of the nodes are on other hosts, or a real server's."""
+        """Raise an error unless the nodes have raftdeck's log files on this machine. `what` names the command.
+
+        The error is `UnsupportedFaultError` for nodes without such files, and `UsageError` for nodes on other hosts.
+        """
         if self.kind.lacks("wal"):
             ran = self.server or self.kind.title
             text = f"{what} needs the files of raftdeck's own nodes, and these ran {ran}"
@@ -266,14 +276,14 @@ class ClusterSpec(NodeSettings):
         )
 
     def to_json(self) -> str:
-        """Return the content of `CLUSTER.json`. It does not contain its own place."""
+        """Return the content of `CLUSTER.json`. `data_dir` is left out, because it is the directory of that file."""
         document = asdict(self) | {"format": SPEC_FORMAT, "wal": policy_document(self.wal)}
         del document["data_dir"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod
     def from_json(cls, text: str | bytes, data_dir: Path) -> ClusterSpec:
-        """Decode the result of `to_json`. Any mistake raises a `CommandError`."""
+        """Decode the result of `to_json`, also from an earlier format. Invalid content raises a `CommandError`."""
         try:
             if len(text) > SPEC_BYTES_MAX:
                 raise ValueError(f"more than {SPEC_BYTES_MAX} bytes")
@@ -284,6 +294,7 @@ class ClusterSpec(NodeSettings):
                     f"format {version} is newer than {SPEC_FORMAT}, the newest this version reads;"
                     " update raftdeck",
                 )
+            # These formats do not tell a choice from an old default, so those settings get the present defaults.
             if type(version) is int and version <= 6:
                 document = {
                     name: value
@@ -305,7 +316,7 @@ def check_on(on: object) -> None:
 
 
 def require_extra(extra: str, module: str | None = None) -> None:
-    """Call `wal.common.extras.require`, and raise its error as `MissingExtraError`."""
+    """Raise `MissingExtraError` unless an optional extra of the package (or its `module`) is installed."""
     try:
         extras.require(extra, module)
     except extras.ExtraError as error:
@@ -313,7 +324,7 @@ def require_extra(extra: str, module: str | None = None) -> None:
 
 
 def require_codec(compression: str) -> None:
-    """Raise `MissingExtraError` unless nodes can use this value of the setting `compression`."""
+    """Raise `MissingExtraError` if the library for this value of the setting `compression` is not installed."""
     if compression == "lz4":
         require_extra("compression", "lz4")
     elif compression == "zstd":
@@ -330,6 +341,7 @@ def load_spec(data_dir: Path) -> ClusterSpec | None:
     path = data_dir / SPEC_FILE
     try:
         with path.open("rb") as file:
+            # One byte more lets `from_json` detect a file that is too large.
             text = file.read(SPEC_BYTES_MAX + 1)
     except FileNotFoundError, NotADirectoryError:
         return None
@@ -344,10 +356,10 @@ def load_spec(data_dir: Path) -> ClusterSpec | None:
 def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
     """Write `CLUSTER.json` into a new data directory, or check that the directory belongs to this cluster.
 
-    The caller holds the directory's lock. A directory with other content is refused (usage), and not
-    changed. Returns `spec` with the present nodes: they may have changed since the caller read the file.
+    The caller holds the directory's lock. A directory with other content raises `UsageError`, and is not changed.
+    Returns `spec` with the stored membership, which may have changed since the caller read the file.
 
-    A directory of an earlier release durably gets `SPEC_FORMAT`, so call this before a node can write to it.
+    Call this before a node starts: it stores `SPEC_FORMAT`, so that earlier releases refuse the node's newer files.
     """
     stored = load_spec(spec.data_dir)
     if stored is None:
@@ -377,7 +389,7 @@ def _check_empty(data_dir: Path) -> None:
 
 
 def _check_same_nodes(stored: ClusterSpec, spec: ClusterSpec) -> None:
-    """Raise `UsageError` if the stored cluster's nodes ran in another place, or were of another kind."""
+    """Raise `UsageError` if the stored cluster's nodes ran in another place, or had another kind or other parts."""
     directory = f"data directory {spec.data_dir}"
     if stored.on and not spec.on:
         raise UsageError(f"{directory}: its nodes are on the hosts of Ray; add --on {stored.on}")
@@ -387,7 +399,7 @@ def _check_same_nodes(stored: ClusterSpec, spec: ClusterSpec) -> None:
         raise UsageError(
             f"{directory}: its nodes ran {stored.kind.title}; {stored.kind.start_advice}"
         )
-    if stored.server == spec.server:
+    if stored.server == spec.server:  # `_check_fixed_settings` reports a different server
         _check_same_parts(stored, spec)
 
 
@@ -426,12 +438,13 @@ def _store(spec: ClusterSpec, stored: ClusterSpec | None) -> None:
     """Write `CLUSTER.json`, but only if it has changed, so that a cluster can start on a full disk."""
     from node.identity import write_atomically
 
-    # Each start takes the actions from the recipe.
+    # A recipe's operator actions, such as a compaction, are not stored: each start reads them from the recipe.
     spec = replace(spec, declared=tuple(fault for fault in spec.declared if not fault.is_action))
     path = spec.data_dir / SPEC_FILE
     if stored != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
         write_atomically(path, spec.to_json())
-    if stored is None and spec.on:  # so a missing file always means a lost one
+    # A new cluster on Ray gets an empty placement file, so that a missing one later always means that it was lost.
+    if stored is None and spec.on:
         write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")
 
 

@@ -1,6 +1,6 @@
 """The state of a cluster as every reader sees it: frames, rates, conditions, selectors and tables.
 
-`view.frames` and the other modules are imported when they are first used: a put needs none of them.
+`status.frames` and the other modules are imported when they are first used: a put needs none of them.
 """
 
 from importlib import import_module
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import a module that a connection to a cluster may need."""
+        """Import one of the listed submodules on its first use as an attribute of this package."""
         if name not in (
             "conditions",
             "events",

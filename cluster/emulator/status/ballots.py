@@ -1,6 +1,9 @@
 """Says who voted for whom, who refused whom and why, and whose log was repaired. Pure.
 
-It reads the rare `MessageRecord`s of Raft, for the events, `raftdeck leader why` and the report of a run.
+It reads Raft's `MessageRecord`s, for the events, `raftdeck leader why` and the report of a run. An *answer* is a
+voter's reply to a request for a vote or pre-vote, or its note that it has ignored the request. A *refusal* is an answer
+that grants nothing. A *repair* (a record of kind "discard") is a follower's removal of entries that conflict with the
+leader's log.
 """
 
 import re
@@ -47,8 +50,9 @@ class EventFilter:
         self._pre_votes = Counter[tuple[str, str, str]]()
         """How often each refusal of a pre-vote came in that time."""
         self._refused_us = 0
+        """The time of the latest refusal."""
         self._unlisted_us: dict[str, int] = {}
-        """When each node last repaired a group that is not watched."""
+        """When each node last repaired a group with a number from `GROUPS_WATCHED` on."""
 
     def take(self, record: MessageRecord) -> Notice | None:
         """Return the event for a new record, if it deserves one. Only group 0 has events for refusals."""
@@ -74,13 +78,16 @@ class EventFilter:
         if record.at_us - self._refused_us > QUIET_US:
             self._forget_refusals()
         self._refused_us = record.at_us
+        # Ignore the terms and indexes in the reason, so that the same refusal in a later campaign has the same key.
         key = record.sender, _candidate(record), re.sub(r"\d+", "", record.reason)
         if record.kind == "PreVoteReply":
             self._pre_votes[key] += 1
-            has_missed_leader = record.reason.startswith(OTHER_LAST_TERM)  # an event at once
+            # A log that ends in another term shows that the candidate has missed a leader. Report that at once.
+            has_missed_leader = record.reason.startswith(OTHER_LAST_TERM)
             if self._pre_votes[key] < PRE_VOTES_MIN and not has_missed_leader:
                 return None
-            key = "", *key[1:]  # further voters with the same reason explain nothing more
+            # Drop the voter from the key: further voters with the same reason explain nothing more.
+            key = "", *key[1:]
         if key in self._reported or len(self._reported) > REFUSALS_MAX:
             return None
         self._reported.add(key)
@@ -99,9 +106,9 @@ class EventFilter:
             where = f" in group {record.group}" if self._groups > 1 or record.group else ""
             effect = f"its log differs from the leader's at index {record.fields['first']:,}"
             return _notice("repaired", record, _repair_text(record) + where, effect)
-        before_us = self._unlisted_us.get(record.sender)
+        previous_repair_us = self._unlisted_us.get(record.sender)
         self._unlisted_us[record.sender] = record.at_us
-        if before_us is not None and record.at_us - before_us <= QUIET_US:
+        if previous_repair_us is not None and record.at_us - previous_repair_us <= QUIET_US:
             return None
         text = f"{record.sender} discards entries in groups above {GROUPS_WATCHED - 1}"
         return _notice("repaired", record, text, "see raftdeck messages")
@@ -113,25 +120,26 @@ def _notice(kind: str, record: MessageRecord, text: str, effect: str) -> Notice:
 
 
 def began_us(records: Iterable[MessageRecord], candidate: str, end_us: int) -> int:
-    """Return when the election began in which a candidate campaigned until `end_us`.
+    """Return the start time of the election in which `candidate` campaigned until `end_us`. `records` are of one group.
 
-    It includes the rival campaigns shortly before the candidate's last timeout: for `PRELUDE_US`,
-    or on a slow network for as long as that last campaign took. `records` are of one group.
+    The candidate's last campaign began with its last timeout. To include rival campaigns, the result is earlier than
+    that by `PRELUDE_US`, or on a slow network by the duration of that campaign (at most `QUIET_US`).
     """
     timeouts = (
         record.at_us
         for record in records
         if (record.kind, record.sender) == ("timeout", candidate) and record.at_us <= end_us
     )
-    start_us = max(timeouts, default=end_us)
-    took_us = min(end_us - start_us, QUIET_US)
-    return end_us - took_us - max(PRELUDE_US, took_us)
+    last_timeout_us = max(timeouts, default=end_us)
+    campaign_us = min(end_us - last_timeout_us, QUIET_US)
+    return end_us - campaign_us - max(PRELUDE_US, campaign_us)
 
 
 def ballots(records: Sequence[MessageRecord], group: int, term: int | None) -> list[str]:
-    """Describe the election of a term and what followed it; with None, the campaigns since the last election.
+    """Return lines about the votes that elected the leader of `term`, and about the repairs of logs that followed.
 
-    `records` are in the order of time. A repeated answer is told once, with its number.
+    The result is empty if no such election is recorded. If `term` is None, describe the campaigns since the last
+    election. `records` are in the order of time. A repeated answer has one line, with its count.
     """
     of_group = [record for record in records if record.group == group and not record.duplicate]
     wins = [record for record in of_group if record.kind == "elected"]
@@ -141,7 +149,7 @@ def ballots(records: Sequence[MessageRecord], group: int, term: int | None) -> l
         if not wins or wins[-1].fields["term"] != term:
             return []
         win = wins.pop()
-    if wins:
+    if wins:  # leave out everything that belongs to earlier elections
         previous_win = wins[-1]
         of_group = [
             record
@@ -170,6 +178,7 @@ def ballots(records: Sequence[MessageRecord], group: int, term: int | None) -> l
 def _is_late_answer(record: MessageRecord, elected: MessageRecord) -> bool:
     """Tell whether a record is a late answer to the campaign that was won with the record `elected`."""
     is_answer = _is_answer(record) and _candidate(record) == elected.sender
+    # A pre-vote does not raise the term, so only the time tells its reply from one to a later campaign.
     is_prompt = record.kind == "VoteReply" or record.at_us < elected.at_us + PRELUDE_US
     return is_answer and is_prompt and record.fields["term"] <= elected.fields["term"]
 
@@ -177,7 +186,7 @@ def _is_late_answer(record: MessageRecord, elected: MessageRecord) -> bool:
 def _answer_lines(answers: Iterable[MessageRecord]) -> Iterator[str]:
     """Yield one line for each distinct answer of a voter to a candidate, with how often it came.
 
-    A line names the message's fate only if no copy of the answer arrived in that term.
+    If the newest such answer was dropped, lost or held, the line says so, unless another one arrived in that term.
     """
     newest: dict[tuple[str, str, str, bool], MessageRecord] = {}
     counts = Counter[tuple[str, str, str, bool]]()
@@ -191,9 +200,9 @@ def _answer_lines(answers: Iterable[MessageRecord]) -> Iterator[str]:
     for key, record in sorted(newest.items(), key=lambda item: item[1].at_us):
         reason = f": {record.reason}" if record.reason and not _grants(record) else ""
         times = f" (the last of {counts[key]:,})" if counts[key] > 1 else ""
-        is_stopped = record.failed or record.fate == "held"
+        is_undelivered = record.failed or record.fate == "held"
         has_arrived = (key, record.fields["term"]) in arrived
-        fate = f" [{record.fate_text}]" if is_stopped and not has_arrived else ""
+        fate = f" [{record.fate_text}]" if is_undelivered and not has_arrived else ""
         yield _answer_text(record) + reason + times + fate
 
 

@@ -15,9 +15,10 @@ class Batching(NamedTuple):
 
 
 def batching_of(frame: ClusterFrame, node: int) -> Batching | None:
-    """Return the factors of the last second; None without writes through Raft, or beside a distributed log's records.
+    """Return how writes were batched on their way to a node's fsyncs in the last second.
 
-    The leaders count the first two, which hold for all nodes, because every log stores the same batches.
+    None if no write passes through Raft, or if the node also syncs records of a distributed log. The first two factors
+    are sums over all leaders. They hold for every node, because every log stores the same batches.
     """
     rates = {
         node_frame.node: node_frame.rates
@@ -32,6 +33,7 @@ def batching_of(frame: ClusterFrame, node: int) -> Batching | None:
         return None
     if node_rates.dlog_fsyncs_per_s:
         return None
+    # A write is one entry, so entries per fsync, divided by writes per batch, gives batches per fsync.
     return Batching(
         writes / requests, requests / batches, node_rates.entries_per_fsync * batches / writes
     )

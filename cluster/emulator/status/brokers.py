@@ -1,4 +1,8 @@
-"""The roles of Kafka's brokers. They follow from the sessions, so all readers agree."""
+"""Computes the roles of Kafka's brokers from their sessions alone, so that all readers agree.
+
+A broker is *registered* while it has a session with the controller, and *fenced* otherwise. An *absence* is a period in
+which a broker was fenced.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
@@ -53,6 +57,7 @@ class BrokerSessions:
 
         Roles go to these, so a broker that returns takes no role back.
         """
+        # A broker's last absence wins. A broker that was never absent has the oldest possible session, 0.
         returned_at = {absence.node: absence.ended or 0 for absence in self.absences}
         session_start = {
             node: returned_at.get(node, 0) for node in nodes if node in self.registered
@@ -68,7 +73,8 @@ class BrokerSessions:
         """
         sessions = self._since_creation(partition)
         last_in_sync = sessions._awaited(replicas)
-        if last_in_sync is not None:  # there is no unclean election
+        # There is no unclean election: the partition has no leader until its last in-sync replica returns.
+        if last_in_sync is not None:
             return Roles(NO_LEADER, tuple(replicas), (last_in_sync,))
         in_sync = tuple(node for node in replicas if node in self.registered)
         moved_to = [node for moved, node in self.moved if moved == partition and node in in_sync]
@@ -80,6 +86,7 @@ class BrokerSessions:
         """Return the sessions without the absences that had ended before a partition existed."""
         if not self.absences or self.created is None:
             return self
+        # Look up the partition in `created`, which is sorted by id.
         index = bisect_left(self.created, (partition, 0))
         created_at = inf  # an unknown partition is newer than all absences
         if index < len(self.created):
@@ -90,9 +97,9 @@ class BrokerSessions:
         return replace(self, absences=tuple(later))
 
     def _awaited(self, replicas: Sequence[int]) -> int | None:
-        """Return the replica that was in sync last, if it is fenced; else None.
+        """If all replicas were fenced and the last one to go has not returned, return that one; else None.
 
-        No other replica can catch up before that one returns. To find it, replay the ends and
+        Only that replica was in sync, so no other can catch up before it returns. To find it, replay the ends and
         starts of the replicas' sessions in their order.
         """
         changes = [
@@ -114,13 +121,14 @@ class BrokerSessions:
 
 
 def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions) -> int:
-    """Return the broker that coordinates a consumer group or a transactional id.
+    """Return the broker that coordinates `name`, a consumer group or a transactional id.
 
-    The choice among the `able` brokers uses rendezvous hashing, so the loss of a broker moves only
-    that broker's names.
+    `able` are the brokers that may have roles. Those with the oldest session are preferred. Rendezvous hashing chooses
+    among them, so the loss of a broker moves only that broker's names.
     """
     from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
 
+    # Skip the brokers that a fault keeps from coordinating, unless no other is left.
     able = [node for node in able if node not in sessions.relieved] or able
     key = name.encode(errors="replace")
     nodes = sessions.seniors(able)

@@ -55,7 +55,10 @@ class CatchUp:
 
 
 def progress_text(catch_up: CatchUp, room: int = 80) -> str:
-    """Say "fetching snapshot 45% 12 MB/s", or a shorter form that fits into `room` characters."""
+    """Describe the present phase, as in "fetching snapshot 45% 12 MB/s".
+
+    If that exceeds `room` characters, drop the rate, and then shorten the phase to one word.
+    """
     percent = "" if catch_up.share is None else f" {int(catch_up.share * 100)}%"
     rate = _rate(catch_up.spent(catch_up.phase))
     for text in (
@@ -66,9 +69,10 @@ def progress_text(catch_up: CatchUp, room: int = 80) -> str:
             return text
     verb, _, noun = catch_up.phase.partition(" ")
     if catch_up.phase not in PHASES:
+        # A text from `figures.with_awaited`, which one word cannot replace.
         short_name = catch_up.phase
     elif percent and catch_up.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES):
-        short_name = noun
+        short_name = noun  # "snapshot 45%" says more than "fetching 45%"
     else:
         short_name = verb
     return f"{short_name}{percent}"
@@ -80,7 +84,7 @@ def time_text(catch_up: CatchUp) -> str:
 
 
 def fetched_text(catch_up: CatchUp) -> str:
-    """Say "a snapshot of 12 MB and 3,100 entries"."""
+    """Say what the node has fetched to catch up, as in "a snapshot of 12 MB and 3,100 entries"."""
     parts = []
     if catch_up.snapshots:
         which = "a snapshot" if catch_up.snapshots == 1 else f"{catch_up.snapshots:,} snapshots"
@@ -103,7 +107,7 @@ def phase_text(phase: ReturnPhase) -> str:
 
 
 def phases_text(catch_up: CatchUp) -> str:
-    """List all phases, each with its time and rate. The past tense matters, because the list stays after the catch-up."""
+    """List the time and rate of each phase, as in "it spent 250 ms fetching entries at 48 MB/s, …"."""
     texts = []
     for phase in catch_up.phases:
         text = f"{_time(phase.ns / 1e9)} {phase.name}"
@@ -117,11 +121,12 @@ def _time(seconds: float) -> str:
     """Format a duration: "<1 ms", "250 ms" or "1.4 s"."""
     if seconds < 0.001:
         return "<1 ms"
+    # From 0.9995 s on, rounding would give "1000 ms".
     return f"{seconds * 1000:.0f} ms" if seconds < 0.9995 else f"{seconds:.1f} s"
 
 
 def size_text(size: float) -> str:
-    """Say "812 bytes" or "12 MB"."""
+    """Format a number of bytes: "812 bytes" below 0.1 MB, "1.2 MB" below 10 MB, and then "12 MB"."""
     if size < 100_000:
         return counted(round(size), "byte")
     return f"{size / 1e6:.1f} MB" if size < 9.95e6 else f"{size / 1e6:,.0f} MB"

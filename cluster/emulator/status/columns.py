@@ -2,6 +2,9 @@
 
 `raftdeck status`, the first screen and the overview choose their columns from `COLUMNS`. The help page and
 docs/reference/figures.md show the definitions.
+
+Each node reports its *status* on its own, so the statuses in one frame differ in age. A status is *fresh* if it is
+recent. Several functions here correct an older status with what other nodes have reported since.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,6 +30,7 @@ class Reading(NamedTuple):
 
     frame: ClusterFrame
     part: NodeFrame
+    """The node's own frame."""
     group: int = 0
 
 
@@ -58,39 +62,48 @@ class Column(NamedTuple):
 
 
 def commit_index(frame: ClusterFrame, group: int) -> int | None:
-    """Return the highest commit index that any node has reported, dead or alive."""
+    """Return the highest commit index that any node has reported, dead or alive; None if none has.
+
+    In a system of several parts, only the part that serves clients counts.
+    """
     indexes = (node_frame.figure("commit", group) for node_frame in frame.serving().nodes)
     return max((index for index in indexes if index is not None), default=None)
 
 
 def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]) -> dict[int, str]:
-    """Return what stands beside each node's role, such as "deposed" or "cut off"; empty if the role says all."""
+    """Return the note beside each node's role, such as "deposed" or "cut off"; empty if the role says all.
+
+    `standing` has the state that is shown for each node.
+    """
     cut_off: set[int] = set()
     for part_frame in frame.by_part():
+        # A voter that cannot take part in the decisions of a known leader is cut off.
         if part_frame.leader(group):
             cut_off |= set(part_frame.deciding(group)) - set(part_frame.present(group))
     if not any(fault.links for fault in frame.faults):
-        # The leader's status can be older than the start of a node's catch-up.
+        # No link has a fault, so a node that is catching up is not cut off: the leader's status is just older.
         cut_off -= {node_frame.node for node_frame in frame.nodes if node_frame.returning}
     return {
+        # A state outside `_UNEXPLAINED`, such as "killed", already says why the node takes no part.
         node: "cut off" if node in cut_off and state in _UNEXPLAINED else state.note
         for node, state in standing.items()
     }
 
 
 def votes_note(reading: Reading, room: int = 80) -> str:
-    """Return "has 1 vote, needs 2" for a candidate that reports its votes; empty for other nodes."""
+    """Return "has 1 vote, needs 2", within `room` characters, for a candidate; empty for other nodes."""
     frame, node_frame, group = reading
     state = node_frame.group(group) if node_frame.fresh else None
     if state is None or state.role not in ("candidate", "pre_candidate") or not state.votes:
         return ""
     peers = frame.around(node_frame.node)
+    # During joint consensus, count the set of voters in which the candidate is further from a majority.
     voters = peers.deciding(group, state.votes)
     return votes_needed(len(set(state.votes).intersection(voters)), peers.quorum(group), room)
 
 
 def proven_state(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> GroupSnapshot | None:
-    """Return a node's newest known state. A leader's state is updated from its followers' newer statuses.
+    """Return a node's newest known state of a group; for a leader, with the progress that its followers prove.
 
     If a follower has an entry of the leader's term, the leader has that entry and all before it
     (Raft §5.3). And a follower's commit index comes from the leader.
@@ -102,6 +115,7 @@ def proven_state(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> Grou
         follower = peer.last_group(group)
         if not follower or (follower.leader, follower.term) != (node_frame.node, state.term):
             continue
+        # `log` has pairs of a first index and a term, so it ends with the term of the last entry.
         ends_in_leader_term = follower.log and follower.log[-1] == state.term
         if follower.last > state.last and ends_in_leader_term:
             state = replace(state, last=follower.last, log=follower.log, contents=follower.contents)
@@ -111,21 +125,20 @@ def proven_state(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> Grou
 
 
 def is_outdated(frame: ClusterFrame, node_frame: NodeFrame, state: GroupSnapshot) -> bool:
-    """Tell whether other statuses show that a node has, or may have, more of the log than its own status says.
-
-    The leader may know of more. And if too few logs have a committed entry, some of the others have got it since.
-    """
+    """Tell whether other nodes' statuses show that a node has, or may have, more entries than its `state` says."""
     peers = frame.around(node_frame.node)
     group = state.group
     leader = peers.leader(group)
     leader_state = None if leader is None else peers.node(leader).group(group)
     if leader_state is not None:
         match = next((peer.match for peer in leader_state.peers if peer.node == node_frame.node), 0)
+        # The leader knows of more entries on the node, or has replicated to it in a term that `state` predates.
         if match > state.last or (match > 0 and state.term < leader_state.term):
             return True
     commit = commit_index(peers, group) or 0
     if state.last >= commit or not frame.kind.runs_raft:
         return False
+    # A committed entry is on a quorum. If fewer statuses show it, some are outdated, and this one may be among them.
     logs = (proven_state(peers, peer, group) for peer in peers.nodes)
     copies_of_commit = sum(log is not None and log.last >= commit for log in logs)
     return copies_of_commit < peers.quorum(group)
@@ -137,10 +150,10 @@ def _index_reader(name: str) -> Callable[[Reading], int | None]:
 
 
 def _index_reader_with_followers(name: str) -> Callable[[Reading], int | None]:
-    """Return a function that reads an index, and raises a leader's index to its followers' commit index.
+    """Return a function that reads the index `name` ("last" or "commit") of a node.
 
-    A follower learns its commit index from its leader. If it reports a higher one, the leader's
-    status is older.
+    For a running leader, the result is at least its followers' commit index. They have learned that from the leader,
+    so a higher one only means that the leader's status is older.
     """
 
     def read(reading: Reading) -> int | None:
@@ -161,12 +174,14 @@ def _index_reader_with_followers(name: str) -> Callable[[Reading], int | None]:
 
 
 def _behind(reading: Reading) -> int | None:
-    """Return how far a node's commit index is below the highest one; None if unknown."""
+    """Return how far a node's commit index is below the highest one; None if it is unknown or its status is late."""
     frame, node_frame, group = reading
     if (commit := COMMIT.of(reading)) is None or node_frame.node in frame.late(group):
         return None
     if node_frame.server and node_frame.node in frame.leaders():
-        return 0  # a follower may have been asked later, and need not name its leader
+        # Real servers are polled at different times, so a follower may seem to be ahead. `COMMIT` corrects
+        # that only if the follower names its leader.
+        return 0
     return (commit_index(frame.around(node_frame.node), group) or 0) - int(commit)
 
 
@@ -211,6 +226,7 @@ def _busy_percent_reader(*devices: str) -> Callable[[Reading], float | None]:
 
 
 def _resident_mb(reading: Reading) -> float | None:
+    """Return the resident memory of the node's process in MB; None if unknown."""
     size = reading.part.process.rss_bytes
     return None if size is None else size / 1e6
 

@@ -1,4 +1,8 @@
-"""The conditions of `status --wait`: turns `leader=1,healthy=5` into a test of frames. Pure."""
+"""The conditions of `status --wait`: turns `leader=1,healthy=5` into a test of frames. Pure.
+
+A *term* is one condition of that list, not a Raft term. A *part* is a set of nodes that run the same program, in a
+system of real servers. `leader` counts the groups that have a leader, and `leaders` counts the nodes that lead.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -63,6 +67,8 @@ QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {
 
 @dataclass(frozen=True, slots=True)
 class _Condition:
+    """One term, such as `healthy>=3`: a name from `QUANTITIES`, "=" or ">=", and a number."""
+
     name: str
     relation: str
     wanted: int | None
@@ -76,11 +82,12 @@ class _Condition:
         return f"{name}{self.relation}{'all' if self.wanted is None else self.wanted}"
 
     def count(self, frame: ClusterFrame) -> tuple[int, int]:
-        """Return how many there are, and how many are required."""
+        """Return the quantity's value in a frame, and the value that is required, with `all` turned into a number."""
         if self.part:
             frame = frame.of_part(part_named(frame.parts, self.part))
         total = frame.groups if self.name == "leader" else len(frame.nodes)
         if self.name == "leaders":
+            # A part without a fixed number of leaders needs one, and so does a cluster without parts.
             total = sum(part.leaders or 1 for part in frame.parts if part.has_roles) or 1
         wanted = total if self.wanted is None else self.wanted
         _help, count_in = QUANTITIES[self.name]
@@ -114,7 +121,7 @@ class Conditions(Expectation):
         return all(term.holds(frame) for term in self.terms) and not self._log_problems(frame)
 
     def _log_problems(self, frame: ClusterFrame) -> list[str]:
-        """Describe what is wrong with the distributed logs and brokers, if a condition covers them."""
+        """List what is wrong with the distributed logs and brokers; empty unless a term needs all nodes healthy."""
         terms = [term for term in self.terms if term.needs_logs(frame)]
         if not terms:
             return []
@@ -128,13 +135,14 @@ class Conditions(Expectation):
         return problems
 
     def missing(self, frame: ClusterFrame) -> str:
-        """Describe the conditions that are not met."""
+        """Say in one line which conditions a frame does not meet, and what may prevent them."""
         reasons = []
         for term in self.terms:
             have, wanted = term.count(frame)
             if not term.holds(frame):
                 name = f"{term.part}:{term.name}" if term.part else term.name
                 reasons.append(f"{name} is {have}, wanted {term.relation}{wanted}")
+                # `leader=1` with several groups is a likely mistake, so add a hint.
                 if (name, term.relation) == ("leader", "=") and 0 < wanted < frame.groups:
                     reasons[-1] += (
                         f" (it counts the leaders of all {frame.groups} groups; use leader=all)"
@@ -157,7 +165,7 @@ def parse_conditions(text: str) -> Conditions:
     terms = []
     for term in text.split(","):
         match = _TERM.fullmatch(term.strip())
-        if not match or match[2] not in QUANTITIES:
+        if not match or match[2] not in QUANTITIES:  # match[2] is NAME
             names = ", ".join(QUANTITIES)
             raise UsageError(
                 f"--wait {term!r}: write NAME=N or NAME>=N, where NAME is one of {names}"

@@ -3,6 +3,10 @@
 A saturated device sets the rate, however busy the host is, because its queue hides late deliveries. Without one, the
 host limits the results in two cases: it delivers late, or writes take much longer than the hardware explains while
 the CPU is short. A judgement changes only when the opposite has held for `STEADY_S`.
+
+The *host* is the real computer. A *device* is a node's disk, or one direction of its NIC. Its `moving` share is the part
+of the time in which it transfers data, and it is *saturated* from `FULL` on. The *load* is the cluster's own load
+generator, and a *prediction* is what the formulas of `cluster.emulator.status.limits` allow.
 """
 
 from collections import deque
@@ -37,6 +41,7 @@ WINDOW_NS: Final = 2 * SECOND
 STEADY_S: Final = 2.0
 FULL: Final = 0.9
 STILL_FULL: Final = 0.8
+"""Once a device is saturated, this lower threshold applies, so that the diagnosis does not flicker."""
 LATE_SHARE: Final = 0.1
 LATE_MS_MIN: Final = 3.0
 """A write passes several timers, and even an idle host overruns each by up to a millisecond."""
@@ -48,6 +53,8 @@ _counters: Final = attrgetter("bytes", "busy_ns", "waits", "waited_ns", "late_ns
 
 
 class _Reading(NamedTuple):
+    """A node's device counters at one time. `starts` counts its processes, and so reveals a restart."""
+
     starts: int
     uptime_ns: int
     use: HardwareUse
@@ -79,13 +86,17 @@ class DeviceWatch:
 
     def __init__(self) -> None:
         self._readings: dict[int, deque[_Reading]] = {}
+        """By node, the oldest first."""
         self._last = Emulation()
+        """The result for the previous frame."""
         self._differs_since_s: float | None = None
+        """Since when the measurements contradict the shown `host_problem`; None while they agree."""
 
     def marked(self, frame: ClusterFrame, now_s: float) -> ClusterFrame:
         """Return the frame with its `emulation`: the use of each device, and what limits the writes.
 
-        The frame must have emulated hardware. `now_s` is from a monotonic clock.
+        The frame's machine load, write bottleneck and disk rates are corrected to agree with that. The frame must have
+        emulated hardware. `now_s` is from a monotonic clock.
         """
         devices, late_ms = self._measure(frame)
         figures = figures_of(frame)
@@ -109,7 +120,7 @@ class DeviceWatch:
             machine = replace(machine, behind=behind, is_judged=problem is not None)
         write_time = frame.write_time
         if write_time is not None and emulation.host_problem == _CPU_BOUND:
-            # A trace cannot tell an emulated wire from a busy reader.
+            # Override the traced bottleneck: a trace cannot tell emulated network delay from a receiver that lacks CPU.
             write_time = replace(write_time, bottleneck="cpu")
         elif write_time is not None and saturated is not None:
             bottleneck = "fsync" if saturated.device == "disk" else "network"
@@ -147,10 +158,12 @@ class DeviceWatch:
                     continue
                 waits += growth.waits
                 overrun_ns += growth.late_ns
+                # List only devices that can limit a write: those with a sync time or a finite rate.
                 has_sync_time = device == "disk" and hardware.disk(node).sync_ns > 0
                 if has_sync_time or capacity(hardware, node, device) < inf:
                     window_ns = newest.uptime_ns - oldest.uptime_ns
                     devices.append(_device_load(node, device, growth, window_ns))
+            # A write has one sync, and passes each direction of a NIC twice: with the request and with the reply.
             passes_per_write = 1 if device == "disk" else 2
             late_ns += overrun_ns / max(1, waits) * passes_per_write
         return devices, late_ns / MS
@@ -180,7 +193,7 @@ class DeviceWatch:
             self._readings[node_frame.node] = readings
 
     def _saturated_device(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
-        """Return the saturated device, if any. Of about equally saturated ones, keep naming the same."""
+        """Return the most saturated device, if any. If the previous one is nearly as busy, keep it, to avoid flicker."""
         previous = self._last.full
         threshold = STILL_FULL if previous else FULL
         busiest = max(devices, key=attrgetter("moving"), default=None)
@@ -215,6 +228,7 @@ def _device_load(node: int, device: str, grown: DeviceUse, window_ns: int) -> De
     moving = share(grown.moving_ns)
     busy = max(moving, share(grown.busy_ns))
     rate = grown.bytes * SECOND // window_ns
+    # The time in which the device was busy without moving data is its time in syncs.
     return DeviceLoad(node, device, busy, rate, round(busy - moving, 2))
 
 
@@ -224,11 +238,15 @@ def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None
     after = getattr(new, device)
     if before is None or after is None or after.bytes < before.bytes:
         return None
+    # Subtract field by field. `_counters` has the order of the fields of `DeviceUse`.
     return DeviceUse(*map(sub, _counters(after), _counters(before), strict=False))
 
 
 def _with_prediction(emulation: Emulation, prediction: _Prediction, figures: Figures) -> Emulation:
-    """Return the measurement with what the formulas allow."""
+    """Return the measurement with the predicted throughput and latency.
+
+    It names the `copies` of a write only if they explain the saturated device, and one Raft group takes all writes.
+    """
     rate, device, copies = prediction.limit
     # Far below the limit, something other than the users' writes saturates the device.
     is_near_limit = (figures.user_bytes_per_s or 0) > rate / 2
@@ -244,8 +262,8 @@ def _with_prediction(emulation: Emulation, prediction: _Prediction, figures: Fig
 def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:
     """Return the bytes per second of a busy disk, at most its capacity.
 
-    A disk counts a request at its start. If that precedes the window, the rate follows from the
-    busy time.
+    A disk counts a request's bytes at its start, so a long request that began before the measured window shows as 0
+    bytes. Then the rate is estimated from the busy time.
     """
     rate_max = capacity(frame.hardware, use.node, "disk")
     return min(rate_max, use.bytes_per_s or rate_max * use.moving)
@@ -264,8 +282,10 @@ def _at_disk_rate(
     if saturated is None or rates is None or snapshot is None:
         return node_frame
     rate = disk_rate(frame, saturated)
+    # `rate / moving` is the disk's rate if it never paused. The log's own rate is plausible up to that.
     if rates.shown_bytes_per_s and not exceeds(rates.shown_bytes_per_s, rate / saturated.moving):
         return node_frame
+    # Give the rate to the watched files of a server, or else to the log that has written more so far.
     if rates.disk is not None:
         rates = replace(rates, disk=replace(rates.disk, bytes_per_s=rate), file_bytes_per_s=rate)
     elif snapshot.dlog and snapshot.dlog.written_bytes > snapshot.wal.bytes_written:
@@ -276,7 +296,10 @@ def _at_disk_rate(
 
 
 def _predict(frame: ClusterFrame) -> _Prediction | None:
-    """Apply the hardware's formulas. None without a quorum, and for a system whose replication is not known."""
+    """Return the throughput and latency that the hardware allows for the present leaders.
+
+    None without a leader and a quorum, or if the system's replication is unknown: it is neither our Raft nor etcd.
+    """
     hardware = frame.hardware
     nodes = frame.present()
     leader = frame.leader()
@@ -286,12 +309,13 @@ def _predict(frame: ClusterFrame) -> _Prediction | None:
         return None
     copies = len(nodes)
     paths = set()
-    written = _written_partitions(frame)
-    for row in written:
+    written_partitions = _written_partitions(frame)
+    for row in written_partitions:
         record_copies, write_quorum, _read_quorum = row.quorums
         copies = min(copies, record_copies)
         paths.add(_WritePath(row.nodes, row.sequencer, min(write_quorum, len(row.nodes))))
-    if not written:
+    if not written_partitions:
+        # The writes go through Raft, with one path for each node that leads a group.
         candidates = nodes if frame.groups > 1 else [leader]
         paths = {
             _WritePath(nodes, node, frame.quorum())
@@ -301,14 +325,15 @@ def _predict(frame: ClusterFrame) -> _Prediction | None:
     leaders = {path.leader for path in paths}
     if not leaders:
         return None
-    is_spread = bool(written) or len(leaders) > 1
+    is_spread = bool(written_partitions) or len(leaders) > 1
     if is_spread:
-        stores = {node for path in paths for node in path.nodes}
-        limit = spread_limit(hardware, stores, leaders, copies)
+        storage_nodes = {node for path in paths for node in path.nodes}
+        limit = spread_limit(hardware, storage_nodes, leaders, copies)
     else:
         limit = group_limit(hardware, nodes, leader, frame.quorum())
     if frame.knobs and frame.knobs.compression != "none":
-        limit = limit._replace(bytes_per_s=inf)  # it depends on the values
+        # No limit is known, because it depends on how well the values compress.
+        limit = limit._replace(bytes_per_s=inf)
     commit_ms = max(commit_ns(hardware, *path) for path in paths) / MS
     trips_ms = _client_trips_ms(frame, leaders)
     return _Prediction(limit, commit_ms, trips_ms, None if is_spread else leader)
@@ -325,6 +350,8 @@ def _written_partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
         for node_frame in frame.nodes
         if node_frame.rates and node_frame.rates.user_bytes_per_s
     }
+    # A partition takes writes if it has records in flight (`lag`), or its sequencer acknowledges some.
+    # If none shows either, assume that all do.
     return [row for row in active if row.lag or row.sequencer in writing] or active
 
 
@@ -348,10 +375,10 @@ def _client_trips_ms(frame: ClusterFrame, leaders: set[int]) -> list[float]:
 def _with_spared_disk(
     frame: ClusterFrame, figures: Figures, prediction: _Prediction | None
 ) -> _Prediction | None:
-    """Return the prediction without the leader's disk, if writes are measurably faster than that disk.
+    """Remove the leader's disk from the prediction's limit, if writes are measurably faster than that disk.
 
-    No formula can tell: a leader waits for its own disk only with an engine on disk, or when its
-    log's queue is full.
+    A leader can commit with its followers' copies alone. It waits for its own disk only with an engine on disk, or when
+    its log's queue is full, so only a measurement can tell.
     """
     if prediction is None or prediction.leader is None or not figures.writes_per_s:
         return prediction
@@ -363,7 +390,9 @@ def _with_spared_disk(
     beats_sync_time = exceeds(sync_p50_ns / MS, figures.p50_ms or inf)
     has_lower_rate = disk_rate_max < limit.bytes_per_s
     syncs_slower = frame.hardware.disk(leader).sync_ns / MS > prediction.commit_ms
+    # The writes outrun the leader's disk, and the hardware explains it: that disk is slower than the quorum.
     if (beats_disk_rate or beats_sync_time) and (has_lower_rate or syncs_slower):
+        # `max` keeps the infinite limit that compression gives.
         return prediction._replace(limit=max(limit, prediction.limit), spares_own_disk=True)
     return prediction
 
@@ -375,6 +404,7 @@ def _awaited_devices(
 
     A quorum does not need the slowest followers, so their devices are left out.
     """
+    # Nearly saturated devices come first, even if another one is busier with syncs.
     ordered = sorted(devices, key=lambda use: (use.moving >= STILL_FULL, use.busy), reverse=True)
     if prediction is None or prediction.leader is None:
         return ordered
@@ -383,9 +413,10 @@ def _awaited_devices(
     spare_count = len(present) - frame.quorum()
     if prediction.spares_own_disk:
         ordered = [use for use in ordered if (use.node, use.device) != (leader, "disk")]
-        spare_count -= 1
+        spare_count -= 1  # one more follower must supply the leader's copy
     busiest_first = dict.fromkeys(use.node for use in ordered)
     followers = [node for node in busiest_first if node != leader and node in present]
+    # The quorum can do without the `spare_count` busiest followers.
     needed = {leader, *followers[spare_count:]}
     return [use for use in ordered if use.node in needed]
 
@@ -405,20 +436,27 @@ def _host_problem(
     latency_ms = figures.p50_ms or figures.read_p50_ms
     if frame.kind.runs_raft and not (figures.writes_per_s or figures.reads_per_s):
         return None
+    # A load that reaches its set rate proves that the CPU suffices.
     is_cpu_judged = reaches_rate(frame)
+    # Otherwise, compare the latency with the prediction. The formulas know neither slow motion nor faults,
+    # except those that just take a node away.
     has_slowing_fault = any(fault.action not in ("kill", "stop", "pause") for fault in frame.faults)
     if latency_ms and prediction and not (is_cpu_judged or knobs.slow or has_slowing_fault):
         if not (awaited or _idle_write_ms(knobs, prediction)):
             return "no emulated device is a limit"
         load = frame.load
         if knobs.is_poisson and load and load.is_overloaded and figures.writes_per_s:
-            # The wait in the load's queue says nothing about the host. Little's law gives the rest.
+            # The wait in the load's queue says nothing about the host. By Little's law, the latency
+            # without that wait is the writes in flight, divided by the throughput.
             knobs = replace(knobs, writers=max(1, load.writers))
             latency_ms = min(latency_ms, 1000 * knobs.writers / figures.writes_per_s)
+        # The share of the latency that distances, syncs and data transfer account for.
         explained_share = _idle_write_ms(knobs, prediction) / latency_ms + _moving_share(awaited)
         if explained_share < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
             return _CPU_BOUND
-        is_cpu_judged = bool(figures.writes_per_s)  # a read may need far less than a write
+        # The prediction is for writes. A read may take far less time, so reads alone do not clear the CPU.
+        is_cpu_judged = bool(figures.writes_per_s)
+    # Late timers matter in proportion to the latency. Without a measured one, use the longest round trip.
     latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
     if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms):
         return "its timers run late"
@@ -430,29 +468,31 @@ def _moving_share(devices: Sequence[DeviceLoad]) -> float:
 
     At worst, the busiest disk, sending NIC and receiving NIC work one after the other, so their shares add up.
     """
+    # In ascending order, the busiest device of each kind is the last to enter the dictionary.
     ascending = sorted(devices, key=attrgetter("moving"))
     highest_by_kind = {use.device: use.moving for use in ascending}
     return sum(highest_by_kind.values())
 
 
 def reaches_rate(frame: ClusterFrame) -> bool:
-    """Tell whether the cluster's own load runs at the rate that was set."""
+    """Tell whether the cluster's own load gets answers at nearly the rate that was set; False if no rate is set."""
     knobs = frame.knobs
     load = frame.load
     if not (knobs and knobs.load and load and knobs.rate) or load.is_overloaded:
         return False
     rate_min = FULL * knobs.rate
     answered_per_s = load.writes_per_s + load.reads_per_s
-    if knobs.is_poisson:  # three standard deviations of the arrivals in the window
+    if knobs.is_poisson:  # random arrivals may fall short by three standard deviations
         rate_min = min(rate_min, knobs.rate - 3 * sqrt(knobs.rate / LOAD_WINDOW_S))
     return answered_per_s > 0 and answered_per_s >= rate_min
 
 
 def _idle_write_ms(knobs: Knobs, prediction: _Prediction) -> float:
     """Return how long a write may take on idle devices: one commit for each batch ahead, and one for its own."""
+    # The writes in one commit: one with naive syncs, else the batch limit, or all writers if there is no limit (0).
     batch = 1 if knobs.sync == "naive" else knobs.batch or knobs.writers
-    rounds = 1 + max(1, knobs.writers / batch)
-    return max(prediction.client_ms) + rounds * (
+    commits = 1 + max(1, knobs.writers / batch)
+    return max(prediction.client_ms) + commits * (
         prediction.commit_ms + knobs.sync_ms + knobs.wait_ms
     )
 

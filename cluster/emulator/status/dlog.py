@@ -1,4 +1,9 @@
-"""The distributed log in a `ClusterFrame`, put together from what the nodes say."""
+"""The distributed logs in a `ClusterFrame`, put together from the nodes' reports (`DlogSnapshot`).
+
+The *catalog* lists all logs. A log has partitions, and a *row* is the status of one partition. A partition's
+*sequencer* (leader) assigns offsets, and *releases* a record to readers once it is stored. A *copyset* is the set of
+nodes that store a record.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -35,8 +40,9 @@ def reports(frame: ClusterFrame) -> dict[int, DlogSnapshot]:
 
 
 def partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
-    """Return the newest row of each partition, by log and number."""
+    """Return the status of each partition, sorted by log and number."""
     rows = (row for report in reports(frame).values() for row in report.partitions)
+    # Several nodes may report a partition. The highest term wins, and within it a row that names a sequencer.
     newest = {row.id: row for row in sorted(rows, key=lambda row: (row.term, row.sequencer))}
     found = (_with_cuts(row, frame) for row in newest.values())
     return sorted(found, key=lambda row: (row.log, row.number))
@@ -69,6 +75,7 @@ def lags(frame: ClusterFrame) -> list[Lag]:
     """Return the consumer groups with their lags, the largest lag first."""
     by_node = reports(frame)
     rows = {row.id: row for row in partitions(frame)}
+    # The leader of group 0 reports the consumer groups. Without its report, use the one that has the most.
     fullest = max(by_node.values(), key=lambda report: len(report.groups), default=DlogSnapshot())
     report = by_node.get(frame.leader() or 0, fullest)
     has_all_rows = len(rows) >= report.total  # then a partition without a row was removed
@@ -78,11 +85,12 @@ def lags(frame: ClusterFrame) -> list[Lag]:
             (rows[partition], offset) for partition, offset in group.offsets if partition in rows
         ]
         if not committed and group.members == 0 and has_all_rows:
-            continue
+            continue  # the group has no members, and no offset in a partition that still exists
         covers_group = has_all_rows or len(committed) == len(group.offsets)
         are_ends_known = all(row.phase in ("active", "ended") for row, _ in committed)
         behind = None
         if committed and covers_group and are_ends_known:
+            # Count from the start of the partition if the records before it are trimmed.
             behind = sum(max(0, row.released - max(row.start, offset)) for row, offset in committed)
         logs = tuple(sorted({row.log for row, _ in committed}))
         result.append(Lag(group, logs, behind))
@@ -93,7 +101,7 @@ def copysets(frame: ClusterFrame) -> Counter[Nodes]:
     """Return how many records each copyset has: the most that any of its nodes reports."""
     found: Counter[Nodes] = Counter()
     for report in reports(frame).values():
-        found |= Counter(dict(report.copysets))
+        found |= Counter(dict(report.copysets))  # `|` keeps the larger count
     return found
 
 
@@ -108,7 +116,7 @@ def is_repaired(frame: ClusterFrame) -> bool:
 
 
 def stopped(frame: ClusterFrame) -> list[str]:
-    """Say of each partition that takes no records now which one it is, and why."""
+    """Return a line for each partition that takes no records now, with the reason."""
     if lacks_catalog(frame):
         return [NO_CATALOG]
     return [
@@ -119,7 +127,10 @@ def stopped(frame: ClusterFrame) -> list[str]:
 
 
 def without_sequencer(frame: ClusterFrame) -> list[str]:
-    """Name the first partition that waits for an election. `troubles` leaves these out, as most end at once."""
+    """Return at most one line about the partitions that wait for an election.
+
+    `troubles` leaves these out, because most elections end at once.
+    """
     rows = [row for row in partitions(frame) if row.phase == "electing" and not row.problem]
     if not rows:
         return []
@@ -137,10 +148,11 @@ def lacks_catalog(frame: ClusterFrame) -> bool:
 
 
 def repairs(frame: ClusterFrame) -> list[str]:
-    """Name each node that may still lack copies of records."""
+    """Return a line for each node that may still lack copies of records; empty if there are no partitions."""
     by_node = reports(frame)
     if not any(report.total for report in by_node.values()):
         return []
+    # Pairs of a partition and the offset up to which, by its sequencer, every node must have checked its copies.
     due = [position for report in by_node.values() for position in report.due]
 
     def lacks_copies(report: DlogSnapshot) -> bool:
@@ -150,6 +162,7 @@ def repairs(frame: ClusterFrame) -> list[str]:
             checked.get(partition, 0) < offset for partition, offset in due
         )
 
+    # A node also counts if it sends no report, or an incomplete one, which has no `members`.
     return [
         f"{frame.names(node_frame.node)} is still checking its copies of log records"
         for node_frame in frame.nodes
@@ -165,12 +178,13 @@ def unlisted(frame: ClusterFrame) -> set[int]:
     One node alone may just not have seen a new log yet.
     """
     all_reports = reports(frame).values()
+    # `checked` has an item for each partition that a node knows from the catalog.
     listed = {partition for report in all_reports for partition, _ in report.checked}
     return {partition for report in all_reports for partition in report.unlisted} - listed
 
 
 def troubles(frame: ClusterFrame) -> list[str]:
-    """Say what is wrong with the logs, in at most five lines."""
+    """Return up to five warnings about the distributed logs: stuck partitions, blocked retention, missing records."""
     if lacks_catalog(frame):
         return [NO_CATALOG]
     all_reports = reports(frame).values()
@@ -196,11 +210,12 @@ def troubles(frame: ClusterFrame) -> list[str]:
 
 
 def awaits_records(report: DlogSnapshot, frame: ClusterFrame) -> bool:
-    """Tell whether a node misses records that a silent member, even a leaving one, may still have."""
+    """Tell whether the records that a node misses may still be on a member that does not answer, and so are not lost."""
     if not report.missing:
         return False
     if not report.members:  # it has not read the catalog yet
         return True
+    # The frame adds the members that are leaving. `needed` are the nodes that may have the only copy.
     members = {*report.members, *(node_frame.node for node_frame in frame.nodes)}
     return not members.isdisjoint(report.needed)
 
@@ -216,7 +231,10 @@ def missing_records(frame: ClusterFrame) -> list[str]:
 
 
 def _lost_records(frame: ClusterFrame) -> list[str]:
-    """Say in one line how many records are lost for good, if there are any."""
+    """Say in one line how many records are lost for good, if there are any.
+
+    Call this only if `missing_records` is empty: then no member can still have a missing record.
+    """
     count = max((report.missing for report in reports(frame).values()), default=0)
     line = (
         f"{counted(count, 'record of logs is', 'records of logs are')} lost; `raftdeck dlog consume LOG` names their offsets,"

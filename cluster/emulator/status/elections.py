@@ -43,7 +43,10 @@ TRANSFERS: Final = frozenset(
 
 
 def has_given_up(node: int, state: GroupSnapshot) -> bool:
-    """Tell whether a node has stepped down although a quorum heard it. The others notice only its silence."""
+    """Tell whether a node has stepped down as leader because no quorum confirmed its entries.
+
+    Only that node knows this reason. The other nodes notice only that its heartbeats stop.
+    """
     stepped_down = state.lost_reason == "no_progress" and state.lost_leader == node
     return stepped_down and state.role != "leader"
 
@@ -58,9 +61,9 @@ def _given_up(frame: ClusterFrame, group: int) -> set[int]:
 
 
 def why_elected(state: GroupSnapshot, *, given_up: Container[int] = ()) -> str:
-    """Say why a leader was elected. Empty if its node does not report that.
+    """Say why a node lost its last leader, which for a new leader is why it was elected. Empty if it is not reported.
 
-    `given_up` has the nodes for which `has_given_up` holds.
+    `given_up` has the nodes for which `has_given_up` holds. Their own reason replaces the less exact "silence".
     """
     has_stepped_down = state.lost_reason == "silence" and state.lost_leader in given_up
     text = REASONS.get("no_progress" if has_stepped_down else state.lost_reason, "")
@@ -103,7 +106,10 @@ class Explanation:
 def explain(
     frame: ClusterFrame, group: int = 0, *, records: Sequence[MessageRecord] = ()
 ) -> Explanation:
-    """Explain the leadership of a group."""
+    """Explain why the leader of a group was elected, or what each node waits for if there is none.
+
+    `records` are the recorded messages, from which the single votes are taken.
+    """
     leader = frame.leader(group)
     state = None if leader is None else frame.node(leader).group(group)
     if state is None:
@@ -120,7 +126,7 @@ def explain(
 
 def _waits_for(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
     """Say what a node waits for while nobody leads."""
-    if node_frame.process.state in PROCESSES:
+    if node_frame.process.state in PROCESSES:  # frozen, killed, stopped or crashed
         how = ending(node_frame.process)
         detail = f" ({how})" if how else ""
         return f"{node_frame.process.state.value}{detail}: it cannot vote"
@@ -133,13 +139,15 @@ def _waits_for(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
         return f"silent for {(node_frame.snapshot_age_ms or 0) / 1000:.0f} s: it cannot vote"
     if frame.obstacle(node_frame.node, group) in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
         return "waits for its disk: a vote must be durable"
+    # During joint consensus, the `outgoing` voters still vote.
     if state.voters and node_frame.node not in (*state.voters, *state.outgoing):
         return "does not vote: it waits for a leader"
-    lost = why_elected(state, given_up=_given_up(frame, group))
-    since = f"; {lost}" if lost and state.leader == 0 else ""
+    # A node that knows no leader (0) also says why it lost the last one.
+    why_leader_lost = why_elected(state, given_up=_given_up(frame, group))
+    cause_text = f"; {why_leader_lost}" if why_leader_lost and state.leader == 0 else ""
     if state.role in ("candidate", "pre_candidate"):
-        return _campaign(frame, state, group) + since
-    if node_frame.node in frame.held():
+        return _campaign(frame, state, group) + cause_text
+    if node_frame.node in frame.held():  # a fault holds its messages and timers
         follows = f"still follows n{state.leader}; " if state.leader else ""
         return (
             f"{follows}its timer is held; campaigns after: raftdeck node timeout n{node_frame.node}"
@@ -148,11 +156,12 @@ def _waits_for(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
         return (
             f"still follows n{state.leader}; campaigns if it hears nothing for {_timer_text(state)}"
         )
-    return f"campaigns in {_timer_text(state)} if no other node does{since}"
+    return f"campaigns in {_timer_text(state)} if no other node does{cause_text}"
 
 
 def _campaign(frame: ClusterFrame, state: GroupSnapshot, group: int) -> str:
-    """Say which votes a candidate has, and who cannot vote for it because its log is older."""
+    """Say which votes a candidate has, and which nodes will refuse theirs because their logs are newer."""
+    # During joint consensus, count the set of voters in which the candidate is further from a majority.
     voters = frame.deciding(group, state.votes)
     votes = [f"n{node}" for node in state.votes if node in voters]
     names = ", ".join(votes) or "nobody"

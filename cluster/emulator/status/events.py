@@ -37,7 +37,10 @@ class Event:
 
     @property
     def exit_number(self) -> int | None:
-        """For the end of a process: its exit code, or its signal below zero. Recordings store it in `effect`."""
+        """The exit code of a process that has ended, or minus its signal; None for other events.
+
+        It is parsed from `effect`, because recordings store it only there.
+        """
         found = re.match(r"exit (-?\d+)\b", self.effect)
         return int(found[1]) if found else None
 
@@ -48,7 +51,7 @@ class Event:
 
     @property
     def by(self) -> str:
-        """The cause as readable text."""
+        """Who caused the event, as readable text: "step 3" of a scenario, "you" or "the system"."""
         if self.step:
             return f"step {self.step}"
         return "you" if self.cause == "user" else "the system"

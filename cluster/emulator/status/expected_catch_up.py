@@ -24,11 +24,13 @@ class ExpectedCatchUp(Expectation):
 
     selector: str
     by: str
+    """How the nodes must have caught up: by "snapshot" or by "entries"; empty: either."""
     entries_min: int
     seconds_max: float
 
     @override
     def __str__(self) -> str:
+        """Return the text that `parse_return` turns into an equal value."""
         words = [CAUGHT_UP, self.selector]
         if self.by:
             words.append(f"by {self.by}")
@@ -41,32 +43,32 @@ class ExpectedCatchUp(Expectation):
     def problem(self, frame: ClusterFrame, node: int, commit: int) -> str:
         """Say why a node's catch-up does not meet the expectation; empty if it does.
 
-        A node that has not applied index `commit` must still catch up, whatever its last catch-up
-        says.
+        `commit` is the cluster's commit index when the wait began. The node must have applied it, because a finished
+        catch-up may be an earlier one.
         """
         name = frame.names(node)
         node_frame = next(
             (node_frame for node_frame in frame.nodes if node_frame.node == node), None
         )
-        if node_frame is None or node_frame.way_back is None:
+        if node_frame is None or node_frame.way_back is None:  # it reports no catch-up
             return f"{name} has not returned"
         catch_up = node_frame.way_back
         has_applied = node_frame.fresh and (node_frame.figure("applied") or 0) >= commit
         if catch_up.is_over and not has_applied:
             return f"{name} has not reported entry {commit:,} as applied"
-        means = ""
+        fetched_by = ""
         if catch_up.snapshots:
-            means = "snapshot"
+            fetched_by = "snapshot"
         elif catch_up.entries:
-            means = "entries"
-        has_fetched = self.by in ("", means) and catch_up.entries >= self.entries_min
-        if catch_up.is_over and has_fetched and catch_up.seconds <= self.seconds_max:
+            fetched_by = "entries"
+        is_as_expected = self.by in ("", fetched_by) and catch_up.entries >= self.entries_min
+        if catch_up.is_over and is_as_expected and catch_up.seconds <= self.seconds_max:
             return ""
         return f"{name} {outcome_text(catch_up)}"
 
 
 def parse_return(text: str) -> ExpectedCatchUp:
-    """Parse an expectation that begins with `RETURN_OF`. Raises `UsageError`."""
+    """Parse an expectation such as "caught up n3 by snapshot within 5s". Raises `UsageError`."""
     if (found := _FORM.fullmatch(" ".join(text.split()))) is None:
         raise UsageError(
             f"expect {text!r}: write {CAUGHT_UP} NODES [by snapshot|by entries] [with N entries] [within TIME]"

@@ -1,4 +1,4 @@
-"""What a supervisor reports of its faults: where they stand, and the proof of their effect."""
+"""What a supervisor reports of its faults: whether each is active, and its *proof*, a text about its observed effect."""
 
 import re
 from dataclasses import dataclass, field
@@ -61,21 +61,21 @@ class FaultTruth:
     """How long it may hold back a message on its `links`."""
 
     def cuts(self, kind: str, sender: int, receiver: int) -> bool:
-        """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""
+        """Tell whether the fault drops the messages of type `kind` on a link; False for a fault that cuts all types."""
         return kind in self.cut_messages and (sender, receiver) in self.links
 
     def cuts_appends(self, sender: int, receiver: int) -> bool:
-        """Tell whether it cuts the Appends of a leader to a follower, or their replies."""
+        """Tell whether the fault drops the Appends from the leader `sender` to `receiver`, or their replies."""
         return self.cuts("Append", sender, receiver) or self.cuts("AppendReply", receiver, sender)
 
     @override
     def __str__(self) -> str:
-        """Return one line with the proof."""
+        """Return one line: the fault's command, its state or remaining time, and its observed effect."""
         state = "stands" if self.ended_unix_ms is None else "over"
         left = state if self.left_ms is None else f"{self.left_ms / 1000:.1f} s left"
         return f"{self.text} ({left}): {self.proof}"
 
 
 def without_duration(text: str) -> str:
-    """Remove a fault's `--for` from a text. It is only an upper bound; show the actual times instead."""
+    """Remove the option `--for` from a fault's command. The fault may have ended earlier, so it would mislead."""
     return re.sub(r" --for [^\s,]+", "", text)

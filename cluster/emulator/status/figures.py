@@ -1,6 +1,8 @@
 """The metrics of a whole cluster: writes, their latency, and the bytes that they cause.
 
 `status`, the dashboard and the report all take them from here (docs/reference/figures.md).
+A node's status is *fresh* if it is recent, and *late* if it is old although the node may still work. The cluster's
+*own load* is its built-in load generator, which measures as a client.
 """
 
 import re
@@ -66,7 +68,7 @@ class Figures(NamedTuple):
 def figures_of(frame: ClusterFrame) -> Figures:
     """Return the cluster's metrics, summed over the nodes that run and answer.
 
-    The writes that a lost leader has acknowledged count too. A sum is unknown if a node with a late
+    Writes that a leader acknowledged just before it died count too. A sum is unknown if a node with a late
     status may contribute to it.
     """
     figures = _reported_figures(frame)
@@ -75,6 +77,7 @@ def figures_of(frame: ClusterFrame) -> Figures:
     figures = figures._replace(
         wal_bytes_per_s=None, all_bytes_per_s=None, prepared_bytes_per_s=0, engine_mb=None
     )
+    # The write rate is unknown too, if a late node may take writes: it did before, or no other node does.
     if not figures.writes_per_s or any(_acknowledges(frame.node(node)) for node in late):
         figures = figures._replace(writes_per_s=None, user_bytes_per_s=None)
         return figures if figures.at_client else figures._replace(p50_ms=None, p99_ms=None)
@@ -99,6 +102,8 @@ def _reported_figures(frame: ClusterFrame) -> Figures:
         figures = figures._replace(
             writes_per_s=load.writes_per_s, user_bytes_per_s=load.bytes_per_s
         )
+    # Prefer the client's latencies. They cover a longer time, so ignore them once the writes have stopped,
+    # unless late statuses may hide the writes.
     if load.p50_ms is None or not (figures.writes_per_s or frame.late()):
         return figures
     return figures._replace(p50_ms=load.p50_ms, p99_ms=load.p99_ms, at_client=True)
@@ -114,11 +119,13 @@ def _figures_of_nodes(frame: ClusterFrame) -> Figures:
         if node_frame.rates is None:
             continue
         rates.append(node_frame.rates)
+        # Only count the log of a node that has one: a real server may not report it, and a program may not use it.
         if node_frame.knows("wal") and not lacks_wal(node_frame, frame.kind):
             log_rates.append(node_frame.rates)
         writes = node_frame.snapshot.writes if node_frame.snapshot else None
         if node_frame.rates.writes_per_s and writes and writes.p50_ns:
             latencies.append(writes)
+    # `parting_rates` has the last writes of a node that has died or frozen within the last second.
     write_rates = rates + [
         node_frame.parting_rates for node_frame in frame.nodes if node_frame.parting_rates
     ]
@@ -153,6 +160,7 @@ def _engine_mb(frame: ClusterFrame) -> float | None:
         for node_frame in frame.nodes
         if node_frame.fresh and node_frame.snapshot
     ]
+    # A negative size means unknown.
     return sum(sizes) / 1e6 if sizes and min(sizes) >= 0 else None
 
 
@@ -174,11 +182,10 @@ def log_bytes_per_s(node_frame: NodeFrame) -> float | None:
 
 
 def amplification(moments: Iterable[Figures]) -> float | None:
-    """Return the bytes that all nodes wrote for each byte of the user; None without writes.
+    """Return the write amplification: the bytes that all nodes wrote for each byte of the user; None without writes.
 
-    Pass several seconds, because snapshots and compactions come in bursts. Prepared zeros do not count:
-    at a low rate, one step of them serves minutes of writes.
-    The logs count even if the kernel has not seen them, as in power-loss mode without syncs.
+    Pass the metrics of several seconds, because snapshots and compactions come in bursts. The zeros that preallocate
+    segments do not count: at a low rate, one preallocation serves minutes of writes.
     """
     user = written = logged = 0.0
     for figures in moments:
@@ -186,11 +193,12 @@ def amplification(moments: Iterable[Figures]) -> float | None:
             user += figures.user_bytes_per_s
             written += figures.data_bytes_per_s
             logged += figures.wal_bytes_per_s or 0
+    # The logs' bytes count even if the kernel has not seen them, as in power-loss mode without syncs.
     return max(written, logged) / user if user else None
 
 
 def megabytes(bytes_per_s: float | None) -> str:
-    """Format a rate as MB/s, without the unit. Only nothing at all is 0."""
+    """Format a rate as MB/s, without the unit. A tiny rate is "<0.001", so that "0" always means no bytes at all."""
     if bytes_per_s is None:
         return UNKNOWN
     value = bytes_per_s / 1e6
@@ -210,6 +218,7 @@ def rate_text(bytes_per_s: float | None) -> str:
     value = bytes_per_s / 1000
     if value < 0.1:
         return "<0.1 kB/s"
+    # From 9.95 on, one decimal would round to "10.0".
     return f"{value:.1f} kB/s" if value < 9.95 else f"{value:.0f} kB/s"
 
 
@@ -217,16 +226,18 @@ def short_number(value: float | None) -> str:
     """Format a latency or a factor, with one decimal below 100."""
     if value is None:
         return UNKNOWN
+    # From 99.95 on, one decimal would round to "100.0".
     return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
 
 
 def new_values(change: str) -> str:
     """Shorten the text of a change of settings for a chart: "writers: 64 → 1" becomes "writers 1"."""
+    # Remove each ": OLD →". An old value may contain ";", but not "; ", which separates the changes.
     return re.sub(r": (?:[^;]|;(?! ))* →", "", change)
 
 
 def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
-    """Return the lines of `status` about current writes, and about the disks of dead nodes."""
+    """Return the lines of `raftdeck status` about writes, reads, watched disks, and what dead nodes have on disk."""
     lines = []
     figures = figures_of(replace(frame, load=None))  # the load has a line of its own
     if figures.writes_per_s:
@@ -263,10 +274,10 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
 
 
 def with_awaited(frame: ClusterFrame, catch_up: CatchUp) -> CatchUp:
-    """Return a catch-up with a more exact name for the phase "waiting for a leader", once every group has one.
+    """Return the catch-up with what it really waits for, if its phase is "waiting for a leader" but all groups have one.
 
-    A node stays in that phase until it has heard the leader, and the leader has committed an entry
-    of its own term.
+    A node stays in that phase until it has heard the leader ("no contact with n2"), and the leader has committed an
+    entry of its own term ("waiting for a commit").
     """
     if catch_up.phase != WAITING:
         return catch_up
@@ -284,6 +295,7 @@ def with_awaited(frame: ClusterFrame, catch_up: CatchUp) -> CatchUp:
 def return_lines(frame: ClusterFrame) -> list[str]:
     """Return the lines of `status` about the catch-ups that are under way, or have ended in the last minute."""
     lines = []
+    # `way_back` is a node's present or last catch-up.
     for catch_up in filter(None, (node_frame.way_back for node_frame in frame.nodes)):
         age_ms = frame.unix_ms - catch_up.began_unix_ms
         if not catch_up.is_over or age_ms < 1000 * (catch_up.seconds + 60):
@@ -303,10 +315,11 @@ def disk_line(frame: ClusterFrame, node_frame: NodeFrame) -> str:
             f"{rates.fsyncs_per_s:,.0f} fsyncs/s, median {short_number(disk.fsync_p50_ns / 1e6)} ms,"
             f" p99 {short_number(disk.fsync_p99_ns / 1e6)} ms, {rates.bytes_per_fsync:,.0f} bytes per fsync"
         )
+    # Changes of names are creations, renames and removals of files.
     changes = counted(disk.unsynced_names, "change of a name", "changes of names")
     names = f" and {changes}" if disk.unsynced_names else ""
     risk = f"a power cut would lose {counted(disk.unsynced_bytes, 'byte')}{names}"
-    if disk.doubt:
+    if disk.doubt:  # why an emulated power cut may differ from a real one
         risk = f"a power cut would prove nothing: {disk.doubt}"
     written = rate_text(rates.bytes_per_s if rates else None)
     return f"{frame.names(node_frame.node)} disk: {work}, {written}; {risk}"

@@ -12,6 +12,9 @@ A frame is a consistent cut. Only groups that changed are sent. A
 node that stays silent for 0.3 s is shown with the age of its last status. With a subscriber there are ten frames a
 second (five above six nodes), otherwise one, plus one for each event. Frames take at most a quarter of a core, and list
 at most 64 groups, active ones first.
+
+An *obstacle* is what keeps a running node from voting or storing entries, such as a full disk. A follower is *stuck* if
+its leader's replication to it makes no progress.
 """
 
 from collections.abc import Iterable, Mapping
@@ -63,9 +66,10 @@ class FrameError(ValueError):
 class ClusterFrame:
     """A whole cluster at one moment. `sequence` grows by one per frame of a supervisor.
 
-    A node's status is *fresh* if it is recent, and *overdue* if the node runs but its status is
-    old. A system of real servers may consist of several `parts`, such as an application and its
-    etcd, each with its own leader. A *sharded* part has several leaders at once.
+    A node's status is *fresh* if it is recent, and *overdue* if the node runs but its status is old. An overdue
+    node is *late* if it may still work, and *silent* otherwise. A node *hears* a peer when it receives its messages.
+    A system of real servers may consist of several `parts`, such as an application and its etcd, each with its own
+    leader. A *sharded* part has several leaders at once.
     """
 
     sequence: int
@@ -116,7 +120,7 @@ class ClusterFrame:
 
     @property
     def hardware(self) -> Hardware:
-        """The emulated machines. It is false if there are none."""
+        """The emulated machines. Without any, this is an empty `Hardware`, which is false in a condition."""
         knobs = self.knobs
         if knobs is None or not (knobs.disk or knobs.nic or knobs.regions):
             return _NO_HARDWARE
@@ -124,7 +128,7 @@ class ClusterFrame:
 
     @property
     def names(self) -> NodeNames:
-        """The names of the nodes, for everything that people read."""
+        """The names of the nodes, for everything that people read. If the kind counts from zero, the last node is n0."""
         return NodeNames(len(self.nodes) if self.kind.counts_from_zero else 0)
 
     def node(self, node: int) -> NodeFrame:
@@ -198,6 +202,7 @@ class ClusterFrame:
             if node_frame.fresh or (
                 node_frame.is_overdue and self._is_followed(node_frame.node, state)
             ):
+                # A real server may report no terms. Among equal terms, the node that began to lead last wins.
                 leads_since_ns = node_frame.server.leads_since_ns if node_frame.server else 0
                 claims.append((state.term, leads_since_ns, node_frame.node))
         if not claims:
@@ -206,7 +211,7 @@ class ClusterFrame:
         return node
 
     def _is_followed(self, node: int, leader_state: GroupSnapshot) -> bool:
-        """Tell whether some node has lately heard this leader, and follows it in its term."""
+        """Tell whether some node has lately heard the leader `node`, and follows it in the term of `leader_state`."""
         states = (
             node_frame.group(leader_state.group)
             for node_frame in self.nodes
@@ -217,17 +222,16 @@ class ClusterFrame:
         )
 
     def _is_at_work(self, node_frame: NodeFrame) -> bool:
-        """Tell whether a node's own status, or that of another node, proves that it works."""
+        """Tell whether a node is known to work: its status is fresh, or it is overdue but a peer has heard it lately."""
         if node_frame.fresh:
             return True
         return node_frame.is_overdue and any(peer.has_heard(node_frame.node) for peer in self.nodes)
 
     def late(self, group: int = 0) -> tuple[int, ...]:
-        """Return the running nodes whose status is overdue, without evidence that they have stopped working.
+        """Return the running nodes whose status is overdue, but which may still work.
 
-        A node that a peer has heard lately is late. A node that nobody hears is silent instead, in
-        two cases: a leader or candidate can reach it, and so would have got an answer; or its
-        status is so old that all nodes may hang.
+        Such a node is late if a peer has heard it lately. If none has, it is late only while no leader or candidate has
+        a link to it (which would have got an answer), and its status is not so old that all nodes may hang.
         """
         overdue = [node_frame for node_frame in self.nodes if node_frame.is_overdue]
         if not overdue:
@@ -248,13 +252,17 @@ class ClusterFrame:
         )
 
     def _late_ms_max(self) -> float:
-        """Return the age up to which an overdue status counts as late, by what the cluster's own load sees."""
+        """Return the age up to which an overdue status counts as late.
+
+        There is no limit while the cluster's own load gets answers, since the nodes evidently work. If the load gets
+        none, the limit is shorter than usual.
+        """
         if self.load is None or not self.load.writers:  # it is off, or has not reported lately
             return LATE_MS_MAX
         return inf if self.load.writes_per_s or self.load.reads_per_s else UNANSWERED_MS_MAX
 
     def is_leader_unknown(self, group: int = 0) -> bool:
-        """Tell whether no `leader` is known, but a `late` node may lead a quorum."""
+        """Tell whether no `leader` is known, but there may be one: the `late` nodes and their followers are a quorum."""
         if not (late := self.late(group)) or self.leader(group) is not None:
             return False
         states = (
@@ -267,6 +275,7 @@ class ClusterFrame:
 
     def lacks_quorum(self, group: int = 0) -> bool:
         """Tell whether too few nodes are `present`, even if every node with a `late` status turns out to work."""
+        # A late node that is known to work is left to `present`, so that it does not count twice.
         unknown = {node for node in self.late(group) if not self._is_at_work(self.node(node))}
         possible = len(self.present(group)) + len(unknown.intersection(self.deciding(group)))
         return possible < self.quorum(group)
@@ -274,7 +283,7 @@ class ClusterFrame:
     def following(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and follow (or are) the leader in its term.
 
-        A process counts only after the leader has heard it once.
+        A restarted node counts only after the leader has heard its new process.
         """
         if len(self.parts) > 1:
             return tuple(
@@ -283,7 +292,7 @@ class ClusterFrame:
         leader = self.leader(group)
         if leader is None:
             return ()
-        if self._is_sharded:  # nobody tells which leader a node follows
+        if self._is_sharded:  # no status says which of the leaders a node follows
             return tuple(
                 node_frame.node
                 for node_frame in self.nodes
@@ -311,7 +320,7 @@ class ClusterFrame:
         return tuple(followers)
 
     def present(self, group: int = 0) -> tuple[int, ...]:
-        """Return the nodes that can take part in a decision now: they run, answer, and are not cut off.
+        """Return the voters that can take part in a decision now: they run, answer, and are not cut off.
 
         A node that does not know the new leader yet can take part. A node that the leader has not heard
         for `SILENT_MS`, and that does not follow it, cannot. Without a leader, all nodes that run and
@@ -328,9 +337,9 @@ class ClusterFrame:
     def in_service(self) -> tuple[int, ...]:
         """Return the nodes that are not known to have failed, whether they vote or not.
 
-        `present` needs proof that a node works. This needs proof that it does not, so a late status changes
+        Unlike in `present`, a node counts until there is evidence against it, so a late status changes
         nothing. A node has failed if its process does not run, if cut links separate it from the quorum, or if
-        the leader of group 0 does not hear it: for `SILENT_MS` under a fault, and otherwise for 9 s.
+        the leader of group 0 does not hear it: for `SILENT_MS` under a fault, and otherwise for `LOST_MS`.
         """
         reported = self.as_last_reported()
         running = tuple(node_frame.node for node_frame in reported.nodes if node_frame.fresh)
@@ -348,13 +357,14 @@ class ClusterFrame:
                 or (leader_frame.silence_ms(node) or 0) > LOST_MS
             )
         }
+        # The leader's status may be old. A node's own fresh status, if it shows that the node follows, overrides it.
         unheard -= {node for node in reported.reachable() if self.node(node).fresh}
         return reported._connected(
-            0, tuple(node_frame for node_frame in running if node_frame not in unheard), running
+            0, tuple(number for number in running if number not in unheard), running
         )
 
     def able_brokers(self) -> tuple[int, ...]:
-        """Return the brokers of Kafka that may have roles."""
+        """Return the Kafka brokers that have a session, and so may lead partitions and coordinate groups."""
         return self.brokers.registered if self.brokers else ()
 
     def late_brokers(self) -> tuple[int, ...]:
@@ -378,20 +388,20 @@ class ClusterFrame:
         if len(self.parts) > 1:
             return self.serving().connected(group, without)
         reachable = tuple(node for node in self.reachable(group) if node != without)
-        fresh = tuple(
+        working = tuple(
             node_frame.node
             for node_frame in self.nodes
             if self._is_at_work(node_frame) and node_frame.node != without
         )
-        return self._connected(group, reachable, fresh)
+        return self._connected(group, reachable, working)
 
     def _connected(
         self, group: int, reachable: tuple[int, ...], fresh: tuple[int, ...]
     ) -> tuple[int, ...]:
-        """Return the nodes that can work together across the cut links.
+        """Return the nodes that can work together despite the cut links.
 
-        These are the `reachable` nodes with links to the leader, if they are a quorum. Otherwise
-        each other voter is tried as the leader of the `fresh` nodes, and the best set wins.
+        These are the `reachable` nodes with links to the leader, if they are a quorum. Otherwise each other voter is
+        tried as the leader of the `fresh` (working) nodes, and the set with the most spare voters wins.
         """
         cut = self.cut_links()
         if not cut or self._is_sharded:
@@ -412,7 +422,7 @@ class ClusterFrame:
         return self._margin(group, _linked(leader, self.reachable(group), cut)) < 0
 
     def _margin(self, group: int, nodes: tuple[int, ...]) -> int:
-        """Return how many of these nodes a quorum can spare; below 0 if they are too few."""
+        """Return how many more voters there are among `nodes` than a quorum needs; below 0 if they are too few."""
         deciding = self.deciding(group, nodes)
         return len(set(nodes).intersection(deciding)) - self._needed(len(deciding))
 
@@ -425,7 +435,7 @@ class ClusterFrame:
         return quorum_size(voters) if is_majority else 1
 
     def cut_links(self) -> set[tuple[int, int]]:
-        """Return the links that a fault has cut."""
+        """Return the links, as (sender, receiver), on which a fault drops all messages."""
         return {link for fault in self.faults if fault.sign == "CUT" for link in fault.links}
 
     def reachable(self, group: int = 0) -> tuple[int, ...]:
@@ -438,12 +448,15 @@ class ClusterFrame:
             return working
         leader_frame = self.node(leader)
         silent = {node for node in working if leader_frame.misses(node)}
-        # A node whose own status follows this leader counts as silent only if it is stuck.
+        # A node that reports that it follows this leader is reachable after all, unless replication to it is stuck.
         silent -= {node for node in self.following(group) if not self.node(node).stuck}
         return tuple(node for node in working if node not in silent)
 
     def voters(self, group: int = 0) -> tuple[int, ...]:
-        """Return the nodes that vote in a group, by the newest membership that a node reports."""
+        """Return the nodes that vote in a group, by the newest membership that a node reports.
+
+        Without such a report, and in a system of parts, these are all nodes of the part that serves clients.
+        """
         state = None if self.parts else self._newest(group)
         return (
             tuple(node_frame.node for node_frame in self.serving().nodes)
@@ -459,9 +472,8 @@ class ClusterFrame:
     def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
         """Return the voters that `present` and `quorum` count.
 
-        Joint consensus needs a majority of the old voters and one of the new. Then the result is
-        the side that is closer to losing its majority, if only the nodes `among` vote (default: the
-        connected ones).
+        Usually these are all voters. Joint consensus needs a majority of both the old and the new voters. Then the
+        result is the set that is closer to losing its majority, if only the nodes `among` vote (default: `connected`).
         """
         state = self._newest(group)
         if state is None or not state.outgoing:
@@ -471,7 +483,7 @@ class ClusterFrame:
         return min(sides, key=lambda side: len(nodes.intersection(side)) - quorum_size(len(side)))
 
     def _newest(self, group: int) -> GroupSnapshot | None:
-        """Return the state of the node that knows the newest members."""
+        """Return the group's state on the most advanced node that reports voters. It has the newest membership."""
         known = [
             state
             for node_frame in self.nodes
@@ -484,6 +496,7 @@ class ClusterFrame:
         state = self._newest(group)
         if state is None or not (state.outgoing or state.incoming):
             return ""
+        # `incoming` has the target before joint consensus begins. During it, `outgoing` has the old voters.
         before = state.outgoing or state.voters
         after = state.incoming or state.voters
         return " → ".join(" ".join(self.names(node) for node in side) for side in (before, after))
@@ -498,6 +511,7 @@ class ClusterFrame:
             return tuple(
                 node for part_frame in self.by_part() for node in part_frame.healthy(group)
             )
+        # Real servers without roles have no leader to follow, so only their own readiness counts.
         if any(node_frame.server and not node_frame.server.has_roles for node_frame in self.nodes):
             return tuple(
                 node_frame.node
@@ -521,7 +535,10 @@ class ClusterFrame:
         return _obstacle_of(self.around(node), node, group)
 
     def lag(self, node: int, group: int = 0) -> LagSnapshot | None:
-        """Return the time that a node needs to catch up; None if it is level with the others, or nobody knows."""
+        """Return the time that a node needs to catch up; None if it is level with the others, or nobody knows.
+
+        Both the leader and the node estimate it.
+        """
         leader = self.leader(group)
         leader_state = None if leader is None else self.node(leader).group(group)
         lags = leader_state.lags if leader_state else None
@@ -530,7 +547,8 @@ class ClusterFrame:
         by_node = node_frame.snapshot.lag if node_frame.fresh and node_frame.snapshot else None
         if by_node is None:
             return by_leader
-        # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
+        # Prefer the node's estimate, which covers its other groups and earlier terms. But the leader knows the missing
+        # bytes, so it wins if it finds the node too far behind to vote, and the node names the same cause or "apply".
         if by_leader and not by_leader.can_vote and by_node.cause in ("apply", by_leader.cause):
             return by_leader
         return by_node
@@ -539,6 +557,7 @@ class ClusterFrame:
         """Return the storage nodes of an active partition that a fault cuts off from its sequencer, in either direction."""
         if row.phase != "active":
             return set()
+        # "Parcel" is the type of all messages of the distributed log.
         return {
             node
             for fault in self.faults
@@ -561,7 +580,8 @@ class ClusterFrame:
             return ()
         leader_state = self.node(leader).group(group)
         assert leader_state is not None
-        # `log` has pairs of a first index and a term, so this is the first index of the last term.
+        # Has the leader committed an entry of its last term? `log` has pairs of a first index and a term, so
+        # `log[-2]` is where that term begins.
         if leader_state.log and leader_state.commit < min(leader_state.log[-2], leader_state.last):
             return ()
         return tuple(
@@ -573,10 +593,10 @@ class ClusterFrame:
         )
 
     def late_ms(self, part: NodeFrame) -> int:
-        """Return how much older a node's status is than the newest one in the frame.
+        """Return how much older the fresh status of the node `part` is than the newest status in the frame.
 
-        0 if they are from the same moment. A node that is busy for a long time has an older status,
-        which is not compared with the leader's.
+        The result is 0 up to `MOMENT_MS`, and for a status that is not fresh. Above 0, the node was busy, and its
+        indexes must not be compared with the leader's.
         """
         if not part.fresh or part.snapshot_age_ms is None:
             return 0
@@ -589,7 +609,7 @@ class ClusterFrame:
         return replace(self, events=events)
 
     def slimmed(self, groups_max: int) -> ClusterFrame:
-        """Return the frame with at most this many groups: 0, the active ones, then the first ones.
+        """Return the frame with at most `groups_max` groups: group 0, then the active ones, then those with low numbers.
 
         A group is kept or left out on all nodes. `groups` still has the full number.
         """
@@ -631,7 +651,7 @@ class ClusterFrame:
             raise FrameError(f"malformed frame: {error}") from None
         if frame.knobs is None or "engine" in document["knobs"]:
             return frame
-        # Before the engine was a knob, only the nodes named it.
+        # A frame of an earlier release has no knob "engine", so take the engine from the first node that names it.
         named = (
             node_frame.reported.map.engine
             for node_frame in frame.nodes
@@ -661,6 +681,7 @@ def _has_heard(leader_frame: NodeFrame, node_frame: NodeFrame) -> bool:
     if silence_ms is None or node_frame.snapshot is None:
         return True
     uptime_ms = node_frame.snapshot.uptime_ns / 1e6 + (node_frame.snapshot_age_ms or 0)
+    # Both sides count back from the frame's time, so each includes the age of its status.
     return silence_ms + (leader_frame.snapshot_age_ms or 0) <= uptime_ms
 
 
@@ -694,15 +715,18 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
     state = node_frame.group(group)
     lag = frame.lag(node, group)
     if state is not None and state.applied < state.start:
-        return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
-    late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it
-    if late is not None:
-        return late
+        return Obstacle.NEEDS_SNAPSHOT  # the entries to apply next are compacted
+    # The leader's view of the lag comes after the disk checks, because a bad disk may cause the lag.
+    lag_obstacle = _late_peers(frame, group).get(node)
+    if lag_obstacle is not None:
+        return lag_obstacle
     if not node_frame.stuck:
         follows = state is not None and state.leader == frame.leader(group)
+        # Far behind: the node says so itself, or its leader finds it too far behind to lead.
         if node_frame.snapshot.lag or (follows and lag and not lag.can_lead):
             return Obstacle.FAR_BEHIND
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
+    # The node is stuck. `stuck` lists the affected groups; look for the cause at the leader of the first one.
     leader = frame.leader(node_frame.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
     if is_unheard:
@@ -714,6 +738,7 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
 
 def _misses_records(frame: ClusterFrame, node: int) -> bool:
     """Tell whether a fault keeps the records of a distributed log from this node."""
+    # "Parcel" is the type of all messages of the distributed log.
     if not any("Parcel" in fault.cut_messages for fault in frame.faults):
         return False
     logs = (
@@ -725,7 +750,7 @@ def _misses_records(frame: ClusterFrame, node: int) -> bool:
 
 
 def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
-    """Return the followers that lack many entries of the leader's log, each with its obstacle."""
+    """Return the followers that lag far behind the leader's log, each with `NEEDS_SNAPSHOT` or `FAR_BEHIND`."""
     leader = frame.leader(group)
     leader_state = None if leader is None else frame.node(leader).group(group)
     if leader is None or leader_state is None:
@@ -737,12 +762,13 @@ def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
             for node_frame in frame.nodes
             if (state := node_frame.group(group))
         }
-    late: dict[int, Obstacle] = {}
+    lagging: dict[int, Obstacle] = {}
     for peer in leader_state.peers:
-        last = reported_last.get(peer.node, -1)
+        last = reported_last.get(peer.node, -1)  # -1: rely on the leader's view alone
         unsent = leader_state.last - max(peer.next, last)
         if peer.state == ProgressState.COMPACTED.value and last < leader_state.start:
-            late[peer.node] = Obstacle.NEEDS_SNAPSHOT
+            lagging[peer.node] = Obstacle.NEEDS_SNAPSHOT
+        # Counting entries is only the fallback for a leader that reports no `lags`.
         elif leader_state.lags is None and unsent >= FAR_BEHIND_ENTRIES:
-            late[peer.node] = Obstacle.FAR_BEHIND
-    return late
+            lagging[peer.node] = Obstacle.FAR_BEHIND
+    return lagging

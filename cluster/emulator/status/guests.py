@@ -74,16 +74,16 @@ class GuestReport(msgspec.Struct, frozen=True):
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
     """Return the family and the summary for a message of a user's program.
 
-    Messages of one family can be folded into one row of a diagram. A request between nodes and its
-    reply are one family. So are all messages of clients, and those of each service. A status has
-    none, so nothing is folded across a change of role.
+    `kind` is the message's type, and `fields["json"]` its body. Messages of one *family* can be folded into one row
+    of a diagram: a request between nodes and its "_ok" reply, all messages of clients, or all of one service. A status
+    report has no family, so nothing is folded across a change of role.
     """
     family = kind.removesuffix("_ok") or kind
     body = _shortened(kind, fields["json"])
     other = fields.get("from", fields.get("to"))
-    if other is None:
+    if other is None:  # a message between two nodes
         return family, body
-    if other == RAFTDECK:
+    if other == RAFTDECK:  # a status report
         return "", f"reports {body}"
     if is_client(other):
         family = CLIENTS
@@ -94,7 +94,7 @@ def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def _unquoted(field: re.Match[str]) -> str:
-    """Return a field's name without quotes, after the brace or comma that precedes it."""
+    """Return the replacement for a match of `_NAME`: its brace or comma, and the field's name without quotes."""
     separator, name = field.groups()
     prefix = "{" if separator == "{" else ", "
     return f"{prefix}{name}: "
@@ -102,9 +102,9 @@ def _unquoted(field: re.Match[str]) -> str:
 
 @lru_cache(maxsize=1024)  # gossip and heartbeats repeat their bodies
 def _shortened(kind: str, body: str) -> str:
-    """Return a body without the quotes of its names, and without its type if that comes first or last.
+    """Shorten a message's JSON body for display: unquote the field names, and drop `type` if it comes first or last.
 
-    The text may be cut off, so it is not parsed.
+    The body may be truncated, so it is edited as text and not parsed.
     """
     if not body.isprintable():
         body = "".join(char if char.isprintable() else " " for char in body)

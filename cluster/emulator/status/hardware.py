@@ -25,16 +25,19 @@ _LABELS: Final = {"nic": "NIC", "round_trips": "round trips", "client_region": "
 
 
 def described(settings: object, names: NodeNames = NUMBERED) -> str:
-    """Return "disk 2MB/s,5ms, NIC 1MB/s" for knobs or a spec; empty without emulated hardware."""
+    """Describe the emulated hardware of `Knobs` or a `ClusterSpec`, as in "disk 2MB/s,5ms, NIC 1MB/s"; empty if none."""
     texts = texts_of(settings)
     texts |= {name: with_rate_units(texts[name]) for name in ("disk", "nic") if texts[name]}
     line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts.items() if text)
-    # A program's node n0 is stored under another number.
+    # The settings name nodes by number. Rename the one that a user's program calls n0.
     return re.sub(rf"(?<=[ ;]){NUMBERED(names.zero)}=", "n0=", line)
 
 
 def with_changes(texts: list[str]) -> str:
-    """Join successive results of `described`. A later one shows only what differs, unless a setting has gone."""
+    """Join successive results of `described` into one history: "disk 2MB/s, NIC 1MB/s; then disk 5MB/s".
+
+    Each later step shows only the settings that changed. If a setting has gone, it shows "only" and all that remain.
+    """
     phrases = texts[:1]
     for old, new in pairwise(text.split(", ") for text in texts):
         old_names = {setting.partition(" ")[0] for setting in old}
@@ -55,14 +58,17 @@ def distances(hardware: Hardware) -> dict[tuple[str, str], str]:
 
 
 def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[str]:
-    """Name what limits the writes, and then what the hardware allows. A narrow screen drops the last phrases.
+    """Return phrases on what limits the writes, and then on the latency and throughput that the hardware allows.
 
-    A formula's result is left out if it contradicts `measured`, which defaults to the frame's own metrics.
+    The most important comes first, because a narrow screen drops the last ones. A predicted value is left out if it
+    contradicts `measured`, which defaults to the frame's own metrics.
     """
     if (emulation := frame.emulation) is None:
         return []
     phrases = [_limit_text(frame, emulation)]
     figures = measured or figures_of(frame)
+    # The predicted latency includes a sync and the trip from the client, so it applies only to durable writes,
+    # and only a latency measured at the client can contradict it.
     least_ms = emulation.least_write_ms if frame.knobs and frame.knobs.is_durable else None
     client_ms = figures.p50_ms if figures.at_client else None
     if least_ms and not _is_busy(emulation) and not exceeds(least_ms, client_ms or least_ms):
@@ -77,13 +83,13 @@ def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[
 def _is_busy(emulation: Emulation) -> bool:
     """Tell whether a device is so busy that its rate, and not distance, limits the writes.
 
-    It need not be saturated: devices that handle one batch one after the other never are.
+    It need not be saturated: if a batch passes several devices in turn, each is idle while the others work.
     """
     return emulation.busiest is not None and emulation.busiest.moving >= _BUSY
 
 
 def _limit_text(frame: ClusterFrame, emulation: Emulation) -> str:
-    """Say what limits the writes now: the host, a device, the load's own rate, or latency."""
+    """Say what limits the writes now: the host, a device, the load's own rate, or latency. The first match wins."""
     if emulation.host_problem:
         return f"{HOSTS_FIGURES}: {emulation.host_problem}"
     if emulation.full is not None:
@@ -122,6 +128,7 @@ def _saturation_text(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
         copy_rate = rate_text(rate_max * use.busy / copies)
         return f"{copies} copies of {copy_rate}" if copies > 1 else f"{copy_rate} {use.device}"
     disk = frame.hardware.disk(use.node)
+    # The disk moves clearly fewer bytes than its rate allows, so its operations per second are the limit.
     if disk.iops and use.bytes_per_s < FULL * use.moving * (disk.bytes_per_s or inf):
         return f"{disk.iops:,} operations/s"
     return rate_text(disk_rate(frame, use))
@@ -131,7 +138,8 @@ def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status` about emulated devices, regions and the present limit."""
     hardware = frame.hardware
     lines = [f"emulated hardware: {described(frame.knobs, frame.names)}"]
-    if hardware.placed:  # the counts of the setting no longer tell
+    # Nodes that were placed by name make the counts per region in the setting `regions` misleading.
+    if hardware.placed:
         places = hardware.by_region(node_frame.node for node_frame in frame.nodes).items()
         lines.append(
             f"nodes now: {', '.join(f'{len(nodes)} in {region}' for region, nodes in places)}"
@@ -139,9 +147,11 @@ def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
     if trips := [
         f"{region}:{other} {trip}" for (region, other), trip in distances(hardware).items()
     ]:
+        # Name the clients' region unless the first line does. A load with its own regions is not in that region.
         who = "other clients" if frame.load and frame.load.regions else "clients"
         clients = "" if "clients in" in lines[0] else f"; {who} in {hardware.client_region}"
         lines.append(f"round trips: {', '.join(trips)}{clients}")
+    # Say which regions may fail without stopping the cluster.
     if by_region := dangers(frame, group):
         lines.append(outlook(by_region))
     if phrases := limit_phrases(frame):
@@ -152,6 +162,7 @@ def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
 def hardware_document(frame: ClusterFrame, group: int) -> dict[str, Any]:
     """Return the nodes' devices, the regions and the present limit, for `status --json`."""
     hardware = frame.hardware
+    # By region, what would break without it, as in "the quorum needs"; "" if nothing. Empty if that is unknown.
     needed_by = dangers(frame, group)
     nodes = [node_frame.node for node_frame in frame.nodes]
     return {

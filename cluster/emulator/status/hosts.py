@@ -7,7 +7,7 @@ if TYPE_CHECKING:
 
 
 def crowded_hosts(frame: ClusterFrame) -> list[str]:
-    """Return a warning for each host with several nodes, if the other hosts have no majority."""
+    """Return a warning for each host with several voters whose failure would leave the cluster without a majority."""
     learners = frame.learners()
     voters = [node_frame for node_frame in frame.nodes if node_frame.node not in learners]
     names_by_host: dict[str, list[str]] = {}

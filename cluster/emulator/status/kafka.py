@@ -28,7 +28,7 @@ def _reports(frame: ClusterFrame) -> dict[int, KafkaSnapshot]:
 
 
 def _of_kafka(frame: ClusterFrame) -> ClusterFrame:
-    """In a system of parts, return only the brokers."""
+    """Return the frame with only Kafka's nodes, if the system has other parts too."""
     return next((frame.of_part(part) for part in frame.parts if part.api == "kafka"), frame)
 
 
@@ -51,6 +51,7 @@ def metadata(frame: ClusterFrame) -> KafkaSnapshot | None:
     }
     if of_controller := fresh.get(frame.leader() or 0):
         return of_controller
+    # Epochs start at 0. Adding 1 makes a copy that knows a new partition count as newer.
     return max(
         fresh.values(),
         key=lambda report: sum(row.epoch + 1 for row in report.partitions),
@@ -59,13 +60,16 @@ def metadata(frame: ClusterFrame) -> KafkaSnapshot | None:
 
 
 def partitions(frame: ClusterFrame) -> list[KafkaPartition]:
-    """Return the partitions, Kafka's own last."""
+    """Return the partitions, with those of Kafka's internal topics last; empty if no broker answers."""
     found = metadata(frame)
     return sorted(found.partitions, key=lambda row: row.is_internal) if found else []
 
 
 def state_of(frame: ClusterFrame, row: KafkaPartition) -> str:
-    """Describe a partition. Kafka keeps a dead broker in its roles until its session ends."""
+    """Return the state of a partition: "offline", "waits for n2", "under-replicated" or "in sync".
+
+    It waits for an in-sync replica that does not answer, because Kafka keeps a dead broker until its session ends.
+    """
     if not row.leader:
         return "offline"
     if silent := [
@@ -106,7 +110,7 @@ def summary(frame: ClusterFrame) -> str:
 
 
 def is_replicated(frame: ClusterFrame) -> bool:
-    """Tell whether every node of Kafka is a broker, and every replica is in sync."""
+    """Tell whether every Kafka node is registered as a broker, and every replica is in sync."""
     found = metadata(frame)
     if found is None or len(found.brokers) < len(_of_kafka(frame).nodes):
         return False
@@ -129,14 +133,16 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
 
 
 def coordinator_of(frame: ClusterFrame, name: str) -> int:
-    """Return the coordinator of a transactional id that is in use, or else of a group. Raises LookupError.
+    """Return the broker that coordinates `name`. Raises LookupError if that cannot be determined.
 
-    As in Kafka, it is the leader of the partition of an internal topic to which the name hashes.
+    `name` counts as a transactional id if a broker reports it as one, and otherwise as a consumer group. As in Kafka,
+    the coordinator leads the partition to which the name hashes, in the internal topic for transactions or groups.
     """
     reports = _reports(frame)
     partition_counts = Counter(row.topic for row in partitions(frame))
 
     def leader_in(topic: str) -> int:
+        # If the topic does not exist, `max` avoids a division by zero, and `leader_of` raises the error.
         return leader_of(frame, topic, _java_hash(name) % max(1, partition_counts[topic]))
 
     if not partition_counts[TRANSACTIONS_TOPIC]:
@@ -145,6 +151,8 @@ def coordinator_of(frame: ClusterFrame, name: str) -> int:
     if any(name in report.transactional_ids for report in reports.values()):
         return for_transaction
     for_group = leader_in(GROUPS_TOPIC)
+    # The name may still be a transactional id if its coordinator's list is missing or truncated.
+    # That matters only if the two coordinators differ.
     lists_all_ids = for_transaction in reports and not reports[for_transaction].has_more_ids
     if for_group != for_transaction and not lists_all_ids:
         raise LookupError(
@@ -154,8 +162,9 @@ def coordinator_of(frame: ClusterFrame, name: str) -> int:
 
 
 def _java_hash(text: str) -> int:
-    """Return Kafka's `Utils.abs(text.hashCode())`."""
+    """Return Kafka's `Utils.abs(text.hashCode())`. Java hashes UTF-16 code units, in 32 bits."""
     value = 0
     for (unit,) in struct.iter_unpack(">H", text.encode("utf-16-be", "replace")):
         value = (31 * value + unit) % (1 << 32)
+    # The absolute value of the signed number. Kafka maps -2**31, which has none, to 0.
     return min(value, (1 << 32) - value) % (1 << 31)

@@ -148,7 +148,7 @@ class LoadFigures:
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether more operations are queued than the few that always wait for the load's own thread."""
+        """Whether more operations are queued than are answered in 0.1 s. Up to two are normal at any rate."""
         return self.queued > max(2, (self.writes_per_s + self.reads_per_s) / 10)
 
     @property

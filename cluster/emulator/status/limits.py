@@ -1,4 +1,8 @@
-"""What emulated hardware allows, by formula. Pure. The formulas count only the headers of packets, so a cluster stays a little below."""
+"""The throughput and latency that emulated hardware allows, by formula. Pure.
+
+The only overhead in the formulas is that of packet headers, so a real cluster stays a little below these limits.
+A *device* is a node's disk, or one direction of its NIC: "sent" or "received".
+"""
 
 from collections.abc import Collection
 from math import inf
@@ -14,7 +18,10 @@ TOLERANCE: Final = 1.1
 
 
 class Limit(NamedTuple):
-    """The most bytes of users per second. Each of them passes the `device` that decides `copies` times."""
+    """The highest rate of user data, and the `device` that sets it. Each byte passes that device `copies` times.
+
+    Limits compare by their rate, so `min` finds the bottleneck.
+    """
 
     bytes_per_s: float
     device: DeviceName
@@ -22,26 +29,26 @@ class Limit(NamedTuple):
 
 
 def exceeds(measured: float | None, limit: float) -> bool:
-    """Tell whether a measurement contradicts a limit. Such a limit is not shown."""
+    """Tell whether a measurement is above a limit by more than `TOLERANCE`. An unknown measurement is not."""
     return (measured or 0) > TOLERANCE * limit
 
 
 def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
-    """Return the payload per second of one device; infinity if it has no limit."""
+    """Return the payload bytes per second of one device; infinity if it has no limit, which the hardware writes as 0."""
     if device == "disk":
         disk = hardware.disk(node)
         return min(disk.bytes_per_s or inf, disk.iops * OPERATION_BYTES or inf)
     nic = hardware.card(node)
     rate = nic.out_bytes_per_s if device == "sent" else nic.in_bytes_per_s
+    # Packet headers use a part of the NIC's rate.
     return rate * SEGMENT_BYTES / with_headers(SEGMENT_BYTES) or inf
 
 
 def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
     """Return the write throughput that one Raft group can reach on its running `nodes`.
 
-    The leader sends to all followers, but only the fastest quorum must keep up. So must the
-    leader's own disk, in the long run. With n equal nodes, this is min(disk rate, NIC rate / (n -
-    1)).
+    The leader sends to all followers, but only the fastest quorum must keep up. So must the leader's own disk, in the
+    long run. With n equal nodes, this is min(disk rate, NIC rate / (n - 1)).
     """
     own_disk = Limit(capacity(hardware, leader, "disk"), "disk")
     return min(quorum_limit(hardware, nodes, leader, quorum), own_disk)
@@ -58,7 +65,7 @@ def quorum_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum
 
     limits = [
         sorted(map(intake, nodes))[-quorum],  # the slowest node of the fastest quorum
-        Limit(capacity(hardware, leader, "received"), "received"),
+        Limit(capacity(hardware, leader, "received"), "received"),  # the clients' writes
     ]
     if followers := len(nodes) - 1:
         limits.append(Limit(capacity(hardware, leader, "sent") / followers, "sent", followers))
@@ -70,8 +77,8 @@ def spread_limit(
 ) -> Limit:
     """Return the write throughput of groups or partitions that share the load evenly.
 
-    Each write is stored `copies` times, so the limit is the nodes' total disk or NIC rate divided
-    by that.
+    Each write is stored on `copies` of the `nodes`, so their total disk or NIC rate is divided by that. The `leaders`
+    must also send every copy that they do not store themselves.
     """
     limits = []
     for device in ("disk", "received"):
