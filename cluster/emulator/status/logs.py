@@ -18,9 +18,10 @@ _LOG = re.compile(r"n([0-9]{1,9}):([0-9 ]*\|?[0-9 ]*)")
 
 
 def log_text(frame: ClusterFrame, node: int) -> str:
-    """Return a node's log of group 0 in the module's notation, or else why it cannot be shown.
+    """Return a node's log of group 0 as text such as "1 1 | 2 (2)", or the reason why it cannot be shown.
 
-    An entry that is not durable yet stands in parentheses.
+    Each number is the term of an entry. The bar follows the last committed entry, and parentheses mark an entry that
+    is not durable yet.
     """
     state = next(
         (
@@ -35,6 +36,7 @@ def log_text(frame: ClusterFrame, node: int) -> str:
     # `log` has a pair for each term: the first index with that term, and the term.
     firsts = state.log[::2]
     terms = state.log[1::2]
+    # A status lists only the newest terms, so the pairs may not reach back to index 1.
     if state.last > ENTRIES_MAX or (state.last and firsts[:1] != (1,)):
         return f"{state.last:,} entries, too many to compare"
     ends = (*firsts[1:], state.last + 1)
@@ -47,7 +49,7 @@ def log_text(frame: ClusterFrame, node: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ExpectedLogs(Expectation):
-    """Nodes with the words of their logs."""
+    """The logs that some nodes should have: each node's number, with the terms and the bar as separate words."""
 
     wanted: tuple[tuple[int, tuple[str, ...]], ...]
 
@@ -57,7 +59,7 @@ class ExpectedLogs(Expectation):
         return f"logs {', '.join(logs)}"
 
     def differences(self, frame: ClusterFrame) -> list[str]:
-        """Name the logs of a frame that differ."""
+        """Return a sentence for each node whose log is not the wanted one. Without a bar, ignore the commit index."""
         found = []
         for node, words in self.wanted:
             log = log_text(frame, node or frame.names.zero)  # a program's n0 has another number
@@ -70,7 +72,7 @@ class ExpectedLogs(Expectation):
 
 
 def parse_logs(text: str) -> ExpectedLogs:
-    """Read an expectation that begins with "logs ". Raises `UsageError`."""
+    """Parse an expectation such as "logs n1: 1 | 2 4, n2: 1 2". Raises `UsageError`."""
     wanted = []
     for clause in text.removeprefix("logs ").split(","):
         found = _LOG.fullmatch(clause.strip())

@@ -4,6 +4,9 @@ Theory of operation. The sender of a message notes its content and what faults d
 its arrival. Messages carry no id, so an arrival belongs to the latest message with the same content that had left
 before it. The two notes come in any order. So an arrival waits until the sender has reported that moment.
 
+A *note* is one observation of a node, and a *report* is a batch of notes. A *record* is all that is known about one
+message, and its *fate* is the outcome, such as delivered or lost.
+
 Each change of a record gets a version. A reader asks for the changes `since` the last version that it has.
 """
 
@@ -68,7 +71,7 @@ class MessageLog:
         describe: Describe = describe_raft,
         on_rare: Callable[[MessageRecord], None] = lambda _: None,
     ) -> None:
-        """`fault_text` names a fault by its number."""
+        """`fault_text` names a fault by its number, and `describe` gives a record its family and summary."""
         self.version = 0
         self.on_rare = on_rare
         """Gets each new rare record once, before its fate is known."""
@@ -78,23 +81,32 @@ class MessageLog:
         self._describe = describe
         self._read_rounds = ReadRounds()
         self._sequence = 0
+        """The number of the newest record."""
         self._kept: tuple[defaultdict[str, OrderedDict[int, tuple[int, MessageRecord]]], ...]
         self._kept = (defaultdict(OrderedDict), defaultdict(OrderedDict))
-        """Rare and routine records by sender and sequence, in the order of their versions."""
+        """For `_RARE` and `_ROUTINE`: sender → sequence → (version, record), with the oldest version first."""
         self._counts = [0, 0]
+        """How many rare and routine records are kept."""
         self._forgotten = (0, 0)
         """The highest version that is no longer kept, and the time of its record."""
         self._open: OrderedDict[tuple[int, int, int], _Open] = OrderedDict()
+        """The open messages by `_Open.name`, oldest first."""
         self._left: defaultdict[int, dict[Hashable, list[_Open]]] = defaultdict(dict)
         """The open messages that have left, by receiver and content."""
         self._arrivals: list[tuple[int, int, Note]] = []
+        """Receiver, time and note of each arrival that is not joined with its message yet."""
         self._incarnations: dict[int, int] = {}
+        """For each node, the process that sent its last report."""
         self._ended: dict[int, tuple[int, str]] = {}
+        """For nodes whose process has ended: when and why."""
         self._started_us: dict[int, int] = {}
         """For nodes that have ended: when their next process began."""
 
     def since(self, version: int, limit: int | None = PAGE_MAX) -> tuple[list[MessageRecord], int]:
-        """Return the records that changed after a version, and the version to ask for next."""
+        """Return up to `limit` records that changed after `version`, and the version to ask for next.
+
+        If some of those changes were evicted from memory, a gap record at the end tells the reader so.
+        """
         changes: list[tuple[int, MessageRecord]] = []
         for by_sender in self._kept:
             for kept in by_sender.values():
@@ -121,6 +133,7 @@ class MessageLog:
         """
         until_us = (report.until_ns + offset_ns) // 1000
         is_new = self._incarnations.get(node) != report.incarnation
+        # A new process reports, so the ended one will report no more. Close the messages that ended with it.
         if is_new and node in self._ended and until_us > self._ended[node][0]:
             self._close_for_ended_node(node, *self._ended.pop(node))
         self._incarnations[node] = report.incarnation
@@ -130,21 +143,22 @@ class MessageLog:
                 self._arrivals.append((node, at_us, note))
             elif note.what == "sent":
                 self._sent((node, report.incarnation, note.number), at_us, note)
-            elif note.what == "did":
+            elif note.what == "did":  # an action within the node, so it has no receiver
                 self._add(self._record(at_us, note, NUMBERED(node), ""))
             elif note.what == "gap":
                 self.gap(node, at_us, f"dropped {note.number:,} of its message records")
             elif message := self._open.get((node, report.incarnation, note.number)):
+                # An "update" about a message that this node has sent earlier.
                 self._apply_state(message, at_us, note)
         self.reported_us[node] = until_us
 
     def gap(self, node: int, at_us: int, words: str) -> None:
-        """Record that messages of a node are missing. `words` say why."""
+        """Add a record that tells readers that some of a node's messages are missing from the log. `words` say why."""
         self._sequence += 1
         self._add(replace(gap_at(at_us, words), sequence=self._sequence, sender=NUMBERED(node)))
 
     def _record(self, at_us: int, note: Note, sender: str, receiver: str) -> MessageRecord:
-        """Return a new record for a note, with the next sequence number."""
+        """Return a new record for a note, with the next sequence number. `receiver` is empty for an action within a node."""
         self._sequence += 1
         family, summary = self._describe(note.kind, note.fields)
         record = MessageRecord(
@@ -165,13 +179,13 @@ class MessageLog:
         return self._read_rounds.marked(record)
 
     def _sent(self, name: tuple[int, int, int], at_us: int, note: Note) -> None:
-        """Open a message that a sender has noted. Beyond `KEPT_MAX` open messages, give up the oldest."""
+        """Begin to track a sent message until its fate is known. Beyond `KEPT_MAX` open messages, give up the oldest."""
         sender, _incarnation, _number = name
         record = self._record(at_us, note, NUMBERED(sender), NUMBERED(note.peer))
         message = _Open(name, note.peer, _content_key(sender, note), record)
         self._open[name] = message
         self._apply_state(message, at_us, note)
-        if not record.family:
+        if not record.family:  # a record without a family is rare
             self.on_rare(message.record)
         if len(self._open) > KEPT_MAX:
             oldest = next(iter(self._open.values()))
@@ -191,6 +205,7 @@ class MessageLog:
             message.left_us = at_us
             self._left[message.receiver].setdefault(message.content, []).append(message)
         cause = note.why or ", ".join(filter(None, map(self._fault_text, note.faults)))
+        # Remember the cause for later states. A fault that only holds the message is named just while the hold lasts.
         if note.why or (cause and state != "held"):
             message.fault = cause
         message.record = replace(record, fault=cause or message.fault)
@@ -212,6 +227,7 @@ class MessageLog:
         for node, at_us, note in arrivals:
             has_sender_reported = self.reported_us.get(note.peer, 0) >= at_us
             may_wait = not has_sender_reported and now_us <= at_us + REPORT_TIMEOUT_US
+            # The sender's next report may bring a later message with the same content, which is the better match.
             if may_wait and now_us <= at_us + LAST_REPORT_US:
                 self._arrivals.append((node, at_us, note))
                 continue
@@ -234,28 +250,32 @@ class MessageLog:
         self._started_us.pop(node, None)
 
     def started(self, node: int, at_us: int) -> None:
-        """Note that a node has a process. It may receive messages long before its first report."""
+        """Note when an ended node got a new process, so that messages sent after that are not counted as lost."""
         if node in self._ended:
             self._started_us.setdefault(node, at_us)
 
     def expire(self, now_us: int) -> None:
-        """Close the messages whose arrival nobody will report. Call `match` first."""
+        """Close the messages whose arrival nobody will report. Call `match` first.
+
+        These are the messages of ended processes, and those whose receiver has reported far beyond their sending.
+        """
         for node, (at_us, why) in self._ended.items():
             if now_us > at_us + LAST_REPORT_US:
                 self._close_for_ended_node(node, at_us, why)
         for node in self._left:
-            since_us = self.reported_us.get(node, 0) - 2 * REPORT_TIMEOUT_US
+            overdue_before_us = self.reported_us.get(node, 0) - 2 * REPORT_TIMEOUT_US
             for message in self._in_flight_to(node):
-                if (message.left_us or 0) < since_us:
+                if (message.left_us or 0) < overdue_before_us:
                     self._close(message, "unknown", now_us, "its arrival was not recorded")
 
     def lose(self, node: int, at_us: int, why: str) -> None:
-        """Give up every message that has left for a node."""
+        """Close as lost every open message that is on its way to `node`."""
         for message in self._in_flight_to(node):
             self._close(message, "lost", at_us, why)
 
     def _close_for_ended_node(self, node: int, at_us: int, why: str) -> None:
         """Close the messages that an ended process had not sent yet, and those that were on their way to it."""
+        # These messages did arrive, and only wait for `match`.
         arrived = {
             _content_key(note.peer, note)
             for receiver, _, note in self._arrivals
@@ -265,9 +285,11 @@ class MessageLog:
         restarted_us = self._started_us.get(node, inf)
         for message in list(self._open.values()):
             if message.left_us is None:
+                # Never sent: it is lost if its sender and incarnation are those of the ended process.
                 is_lost = message.name[:2] == ended_process
             else:
                 is_missing = message.receiver == node and message.content not in arrived
+                # A message that left later may still reach the node's next process.
                 is_for_ended_process = message.left_us < restarted_us and (
                     node in self._ended or message.left_us < at_us + LAST_REPORT_US
                 )
@@ -287,12 +309,13 @@ class MessageLog:
     def _close(self, message: _Open, fate: Fate, at_us: int, why: str = "") -> None:
         """Give an open message its final fate, and store its record."""
         del self._open[message.name]
-        if message.left_us is not None:
+        if message.left_us is not None:  # no arrival may match it any more
             left = self._left[message.receiver]
             left[message.content].remove(message)
             if not left[message.content]:
                 del left[message.content]
         record = message.record
+        # A message cannot end before it was sent, whatever the clocks of two hosts say.
         at_us = max(at_us, message.record.at_us)
         if record.fate == "held":
             record = replace(record, held_until_us=at_us)
@@ -300,7 +323,7 @@ class MessageLog:
         self._store(message.record)
 
     def _add(self, record: MessageRecord) -> None:
-        """Store a record that will not change, and announce it if it is rare."""
+        """Store a record that will not change. Pass it to `on_rare` if it is rare (it has no family) and not a gap."""
         self._store(record)
         if not record.family and record.kind != GAP:
             self.on_rare(record)
@@ -308,12 +331,14 @@ class MessageLog:
     def _store(self, record: MessageRecord) -> None:
         """Keep a record under a new version, in place of its earlier version.
 
-        If its class is full, the sender with the most records loses its oldest one.
+        Rare and routine records each have a limit of `KEPT_MAX`. At the limit, the sender with the most records loses
+        its oldest one.
         """
         self.version += 1
         for record_class, by_sender in enumerate(self._kept):
             if by_sender[record.sender].pop(record.sequence, None):
                 self._counts[record_class] -= 1
+        # A held message counts as rare, so that routine traffic does not evict it while it waits for the user.
         record_class = _ROUTINE if record.family and record.fate != "held" else _RARE
         by_sender = self._kept[record_class]
         by_sender[record.sender][record.sequence] = self.version, record

@@ -1,5 +1,8 @@
 """`MessageRecord`: one message, or one thing that happened within a node, for every reader.
 
+A record's *fate* is its outcome, such as delivered or lost. A *routine* record, such as a heartbeat, has a `family`; any
+other is *rare*. To *fold* a *run* of similar routine records is to show them as one row.
+
 Nothing here knows Raft: a record has a kind, a summary, fields and a fate. `raft_messages` has the words for
 Raft's messages, and `message_log` makes records from what the nodes report. Like events, records are numbered
 by the supervisor and stored beside the frames. Unlike an event, a record changes until its fate is known. A
@@ -81,7 +84,7 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     @property
     def accepted(self) -> bool | None:
-        """Whether a reply says yes; None for a record that is neither a yes nor a no."""
+        """Whether a reply grants a vote or accepts an Append; None for a record that is no such reply."""
         answer = self.fields.get("granted", self.fields.get("ok"))
         return answer if isinstance(answer, bool) else None
 
@@ -92,7 +95,7 @@ class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     @property
     def fate_text(self) -> str:
-        """The fate in words; empty if the message simply arrived."""
+        """What happened to the message and why, as in "duplicate, delayed: FAULT"; empty if it simply arrived."""
         words = []
         if self.duplicate:
             words.append("duplicate")
@@ -133,7 +136,7 @@ class MessageRow(msgspec.Struct, frozen=True):
 
     @property
     def links(self) -> tuple[tuple[str, str], ...]:
-        """Each pair of sender and receiver, in the order of their first messages."""
+        """The distinct (sender, receiver) pairs of the row's messages, in the order in which they first occur."""
         return tuple(
             dict.fromkeys(
                 (record.sender, record.receiver) for record in self.records if record.receiver
@@ -153,7 +156,7 @@ class MessageRow(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """One line."""
+        """The row as one line. A folded row names its nodes: "n1 n2: 12 Heartbeat, 12 HeartbeatReply in 0.6 s"."""
         if not self.folded:
             return self.first.text
         names = dict.fromkeys(
@@ -174,8 +177,11 @@ def merged(*batches: Iterable[MessageRecord]) -> list[MessageRecord]:
 
 
 def named(records: Iterable[MessageRecord], names: NodeNames) -> list[MessageRecord]:
-    """Return the records with the names that people read. The content of a message stays as it is."""
-    stored = NUMBERED(names.zero)
+    """Return the records with the node names that people read. The content of a message stays as it is.
+
+    Only one name can differ: a user's program calls its last node n0.
+    """
+    stored_name_of_n0 = NUMBERED(names.zero)
     return [
         replace(
             record,
@@ -183,7 +189,7 @@ def named(records: Iterable[MessageRecord], names: NodeNames) -> list[MessageRec
             receiver=names.renamed(record.receiver),
             id=".".join(map(names.renamed, record.id.split("."))),
         )
-        if stored in (record.sender, record.receiver)
+        if stored_name_of_n0 in (record.sender, record.receiver)
         else record
         for record in records
     ]
@@ -200,6 +206,7 @@ def _before(record: MessageRecord, end_us: int) -> MessageRecord:
     if (record.held_until_us or 0) >= end_us:
         return replace(record, fate="held", fault="", held_until_us=None, ended_us=None)
     if (record.ended_us or 0) >= end_us:
+        # A fault that only delayed the message is known already. The cause of a later drop or loss is not.
         fault = record.fault if record.fate == "delivered" else ""
         return replace(record, fate="under way", fault=fault, ended_us=None)
     return record
@@ -215,6 +222,7 @@ def filtered(
 
     A kind is given in any case, and includes its reply: "vote". The name of a family counts as a kind.
     """
+    # The reply to a Vote is a VoteReply. In a user's program, the reply to "read" is "read_ok".
     wanted = {kind.lower() + end for kind in kinds for end in ("", "reply", "_ok")}
     return [
         record
@@ -229,9 +237,10 @@ def filtered(
 
 
 def fold(records: Iterable[MessageRecord]) -> list[MessageRow]:
-    """Fold heartbeats and runs of appends. `records` are in the order of time, and each is in one row.
+    """Turn records, in the order of time, into rows. Heartbeats and long runs of routine records share a row.
 
-    Nothing is folded across a rare record, or with records that met another fault. Held messages stay single.
+    A rare or held record has its own row, and nothing is folded across it. Records that different faults have hit are
+    not folded together.
     """
     rows: list[MessageRow] = []
     routine: list[MessageRecord] = []
@@ -245,7 +254,7 @@ def fold(records: Iterable[MessageRecord]) -> list[MessageRow]:
 
 
 def _folded(routine: Sequence[MessageRecord]) -> list[MessageRow]:
-    """Return the rows for routine records: one for each repetitive run, and one for every other record."""
+    """Return the rows for routine records. A run of heartbeats or a repetitive run is one row; other records stay single."""
     rows: list[MessageRow] = []
     for run in _runs(routine):
         if run[0].family == HEARTBEATS or _is_repetitive(run):
@@ -272,7 +281,7 @@ def _is_repetitive(run: Sequence[MessageRecord]) -> bool:
 
 
 def _runs(routine: Sequence[MessageRecord]) -> Iterator[list[MessageRecord]]:
-    """Group records into runs of the same family and fault effect. A pause ends a run, except of heartbeats."""
+    """Group records into runs of the same family and fault effect. A long pause ends any run but one of heartbeats."""
     runs: dict[tuple[str, str], list[MessageRecord]] = {}
     for record in routine:
         key = record.family, _fault_effect(record)
@@ -284,7 +293,7 @@ def _runs(routine: Sequence[MessageRecord]) -> Iterator[list[MessageRecord]]:
 
 
 def _fault_effect(record: MessageRecord) -> str:
-    """Return what a fault did to a message; empty if none touched it."""
+    """Return a key that is equal for messages that a fault hit in the same way; empty if no fault hit this one."""
     if record.failed:
         return f"{record.fate} {record.fault}"
     return f"{record.duplicate} {record.fault}" if record.delayed or record.duplicate else ""

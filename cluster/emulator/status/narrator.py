@@ -32,7 +32,7 @@ def clock_text(unix_ms: int, start_ms: int) -> str:
 
 
 def clock_ms(text: str) -> int | None:
-    """Parse the result of `clock_text`, in m:ss[.mmm] or seconds, or a time such as 65s; else None."""
+    """Parse a time such as "1:05.250", "65" or "65s" into milliseconds; None if the text is not a time."""
     with contextlib.suppress(ValueError):
         return round(read_quantity(text, "s") * 1000)
     minutes, _, seconds = text.rpartition(":")
@@ -43,9 +43,10 @@ def clock_ms(text: str) -> int | None:
 
 
 def words(event: Event) -> str:
-    """Return an event's text, its cause unless that is the system, and its effect.
+    """Describe an event in one line: "n1 killed · by you → exit -9".
 
-    A terminal could obey control characters, so they become "?".
+    The "by" part is left out if the system caused the event outside a step. Control characters become "?", because a
+    terminal could obey them.
     """
     effect = f" → {event.effect}" if event.effect else ""
     by = "" if event.cause == "system" and not event.step else f" · by {event.by}"
@@ -54,7 +55,7 @@ def words(event: Event) -> str:
 
 
 def marks(frame: ClusterFrame, group: int = 0) -> str:
-    """Return one mark per node, in the order of their names."""
+    """Return one ASCII sign for the state of each node, such as "x o ^", in the order of the nodes' names."""
     standing = standings(frame, group)
     return " ".join(in_ascii(standing[node_frame.node].sign) for node_frame in listed(frame))
 
@@ -71,18 +72,23 @@ def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[in
     pending: list[Event] = []
     frame: ClusterFrame | None = None
     for frame in frames:
+        # The clock starts at the first frame, or at its first event if that is earlier.
         if begin_ms < 0:
             begin_ms = min([frame.unix_ms, *(event.unix_ms for event in frame.events[:1])])
+        # Frames repeat recent events, so take only the new ones.
         pending += [event for event in frame.events if event.sequence > last_sequence]
         last_sequence = max([last_sequence, *(event.sequence for event in frame.events[-1:])])
+        # An event's line will show the new roles, so they need no "change" line of their own.
         has_event = bool(pending)
         while pending and _shows(frame, pending[0]):
             event = pending.pop(0)
+            # `previous_roles` is empty only at the first frame, whose events may be much older than it.
             has_marks = bool(previous_roles) or event.unix_ms >= frame.unix_ms - SHOWN_MS
             has_event = has_marks
             yield event.unix_ms, _line(event, begin_ms, frame if has_marks else None, group)
         roles = _roles(frame, group)
         if roles != previous_roles and not has_event:
+            # A stand-in event without a node or a text, so that the line has the usual columns.
             change = Event(0, frame.unix_ms, "system", "change", None, "")
             yield frame.unix_ms, _line(change, begin_ms, frame, group)
         previous_roles = roles
@@ -91,10 +97,10 @@ def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[in
 
 
 def _shows(frame: ClusterFrame, event: Event) -> bool:
-    """Tell whether an event can be printed with this frame.
+    """Tell whether an event can be printed beside the marks of this frame, or must wait for a later frame.
 
-    Only an election waits: its event comes at once, but a frame shows the newest instant for which
-    all nodes have sent their status. It waits until the frame shows the new leader, or never will.
+    Only the event of a new leader waits, because it arrives before the nodes' statuses show that leader. It waits
+    until a frame does, but at most `SHOWN_MS`.
     """
     if event.kind != "leader" or event.node is None or frame.unix_ms > event.unix_ms + SHOWN_MS:
         return True
@@ -114,12 +120,12 @@ def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -
         return f"{head}{UNKNOWN}  {words(event)}"
     index = highest(frame, "commit", group)
     commit = f"c{UNKNOWN}" if index is None else f"c{index:,}"
-    is_lost = any(
+    is_quorum_lost = any(
         has_roles(part_frame) and part_frame.lacks_quorum(group)
         for part_frame in frame.by_part()
         if all(part.needs_majority for part in part_frame.parts)
     )
-    quorum = "NO QUORUM  " if is_lost else ""
+    quorum = "NO QUORUM  " if is_quorum_lost else ""
     return f"{head}{_roles(frame, group)} {commit:<12} {quorum}{words(event)}".rstrip()
 
 

@@ -1,4 +1,8 @@
-"""One node in a `ClusterFrame`: what the kernel says of its process, and what it says of itself."""
+"""One node in a `ClusterFrame`: what the kernel says of its process, and what it says of itself.
+
+A node's *status* is its `NodeSnapshot`. A *real server* is a third-party system, such as etcd, that a wrapper runs and
+polls. `wal` is Raft's log, and `dlog` is the second log, which stores the records of distributed logs.
+"""
 
 from dataclasses import dataclass, field
 from math import inf
@@ -99,7 +103,7 @@ class NodeRates:
 
     @property
     def shown_entries_per_fsync(self) -> float | None:
-        """The entries and records for each sync of both logs; None without a sync."""
+        """The average number of Raft entries and dlog records that one sync covers, over both logs; None without a sync."""
         if not self.dlog_fsyncs_per_s:
             return self.entries_per_fsync
         entries_per_s = (self.entries_per_fsync or 0) * self.fsyncs_per_s
@@ -132,7 +136,7 @@ class NodeFrame:
 
     @property
     def returning(self) -> CatchUp | None:
-        """The catch-up that is under way, if the node runs and the report is current."""
+        """The node's catch-up (`way_back`) while it is under way; None if it is over, or the node is down or silent."""
         is_starting = self.snapshot is None and self.process.state is ProcessState.RUNNING
         catch_up = self.way_back
         if catch_up is None or catch_up.is_over:
@@ -170,25 +174,31 @@ class NodeFrame:
 
     @property
     def fsync_times_ns(self) -> tuple[int, int] | None:
-        """The median and the 99th percentile of an fsync, in the log that syncs most or in all watched files."""
+        """The median and the 99th percentile of an fsync; None if no sync was measured.
+
+        They cover all files if those are watched. Otherwise they are of the log that syncs more often: `wal` or
+        `dlog`.
+        """
         if (snapshot := self.snapshot) is None:
             return None
         if snapshot.disk is None and snapshot.dlog and snapshot.dlog.fsync_p50_ns:
             rates = self.rates
             if rates and rates.log_fsyncs_per_s:
                 dlog_syncs_more = rates.dlog_fsyncs_per_s > rates.fsyncs_per_s
-            else:
+            else:  # idle now, so compare the totals
                 dlog_syncs_more = snapshot.dlog.fsyncs > snapshot.wal.fsyncs
             if dlog_syncs_more:
                 return snapshot.dlog.fsync_p50_ns, snapshot.dlog.fsync_p99_ns
+        # A real server reports no percentiles for its log.
         log = snapshot.disk or (None if snapshot.server else snapshot.wal)
         return (log.fsync_p50_ns, log.fsync_p99_ns) if log and log.fsyncs else None
 
     def knows(self, figure: str) -> bool:
         """Tell whether the node reports a metric of its status, such as "term". A real server reports only some."""
         if figure == "applied" and self.reported and self.reported.is_inferred:
-            return False  # no message between nodes tells it
+            return False  # this status is guessed from the node's messages, and none of them has the applied index
         known = self.server.known if self.server else self.last_known
+        # Only a real server has a list of known metrics. Any other node reports all of them.
         return known is None or figure in known
 
     def figure(self, name: str, group: int = 0) -> int | None:
@@ -208,7 +218,7 @@ class NodeFrame:
         return self.group(group) or find_group(self.last_groups, group)
 
     def silence_ms(self, peer: int) -> float | None:
-        """Return for how long this node has waited in vain for a peer.
+        """Return for how long this node has not heard from a peer, without the time in which no message was expected.
 
         Infinity if it has never heard the peer, and None if unknown.
         """
@@ -219,19 +229,21 @@ class NodeFrame:
         return None
 
     def has_heard(self, peer: int) -> bool:
-        """Tell whether a fresh status of this node proves that a peer was at work lately."""
+        """Tell whether this node has a fresh status, and has recently received a message from `peer`."""
         links = self.snapshot.links if self.snapshot and self.fresh else ()
+        # The status's own age counts against `FRESH_MS`, but a silence of up to `SILENT_MS` is always accepted.
         within_ns = max(SILENT_MS, FRESH_MS - (self.snapshot_age_ms or 0)) * 1_000_000
         return any(link.node == peer and 0 <= link.heard_ago_ns <= within_ns for link in links)
 
     def timer_share(self, group: int = 0) -> float | None:
-        """Return what is left of the longest election timeout, from 0 to 1; None if no such timer runs."""
+        """Return the time left on the election timer, as a share (0 to 1) of the longest timeout; None if no timer runs."""
         state = self.group(group)
         snapshot = self.snapshot
         if state is None or snapshot is None or not self.fresh or state.role == "leader":
             return None
         if state.quiescent or state.timer_ns < 0 or snapshot.election_timeout_ns <= 0:
             return None
+        # If the upper end of the timeout's range is unknown, assume the usual one: twice the lower end.
         longest_ns = snapshot.election_timeout_max_ns or 2 * snapshot.election_timeout_ns
         return min(1.0, state.timer_ns / longest_ns)
 

@@ -1,7 +1,7 @@
 """What the frames say about the parts of a system and about several leaders, as text and as JSON.
 
 A *part* is a set of nodes that run one server of a recipe, such as an application or its etcd. A `part_frame` has only
-the nodes of one part.
+the nodes of one part, and that part as `parts[0]`. A *recipe* is the file that describes how to run a real server.
 """
 
 from typing import Any
@@ -21,32 +21,33 @@ def has_parts(frame: ClusterFrame) -> bool:
 
 
 def is_plain(frame: ClusterFrame) -> bool:
-    """Tell whether one leader and one majority describe the whole cluster."""
+    """Tell whether one leader and one majority describe the whole cluster: it has no named or sharded part."""
     return not any(part.name or part.is_sharded for part in frame.parts)
 
 
 def missing_leaders(part_frame: ClusterFrame) -> int:
-    """Return how many leaders the frame of one part lacks."""
+    """Return how many more nodes of one part should claim to lead than do now."""
+    # `leaders` is None if the recipe allows any number. Then one is enough.
     wanted = (part_frame.parts[0].leaders if part_frame.parts else 1) or 1
     return max(0, wanted - len(part_frame.claimants()))
 
 
 def rivals(part_frame: ClusterFrame) -> tuple[int, ...]:
-    """Return the nodes of one part that claim to lead, if they are too many."""
+    """Return all nodes of one part that claim to lead if they are more than the recipe allows; otherwise nothing."""
     leaders_max = part_frame.parts[0].leaders if part_frame.parts else 1
     claimants = part_frame.claimants()
     return claimants if leaders_max is not None and len(claimants) > leaders_max else ()
 
 
 def claims(part_frame: ClusterFrame, nodes: tuple[int, ...]) -> str:
-    """Return "n1 and n2 both claim to lead"."""
+    """Say that two or more nodes claim to lead: "n1 and n2 both claim to lead"."""
     *others, last = map(part_frame.names, nodes)
     quantifier = "all" if len(others) > 1 else "both"
     return f"{', '.join(others)} and {last} {quantifier} claim to lead"
 
 
 def leadership(part_frame: ClusterFrame) -> str:
-    """Say who leads one part; empty if its recipe cannot tell."""
+    """Say who leads one part, as in "n1 leads" or "no leader"; empty if its recipe has no way to find a leader."""
     (part,) = part_frame.parts
     leaders = part_frame.leaders()
     if not part.has_roles:
@@ -70,11 +71,12 @@ def lacks_quorum(part_frame: ClusterFrame) -> bool:
 
 
 def summary(frame: ClusterFrame) -> str:
-    """Return the health and the leaders of each part, in one line."""
+    """Return the health and the leaders of each part in one line: "etcd: 3 of 3 nodes healthy, n1 leads; app: ..."."""
     texts = []
     for part_frame in frame.by_part():
         (part,) = part_frame.parts
         total = len(part_frame.nodes)
+        # A healthy node follows a leader, so without a leader only count the nodes that are up.
         if part.has_roles and not part_frame.leaders():
             words = [f"{len(part_frame.reachable())} of {counted(total, 'node')} up"]
         else:

@@ -1,5 +1,8 @@
 """Finds the followers that are stuck: the leader waits for them, and they make no progress. Pure.
 
+A *wait* lasts while the leader expects a follower to confirm entries, and begins again with each progress. `match` is
+the highest index that the follower has confirmed. A *narrow* link has a limited bandwidth.
+
 One frame cannot tell, because a follower under load always lacks some entries. So `ProgressWatch` compares
 frames. A wait continues across elections: if no Append arrives anywhere, no leader lasts for a second.
 A stuck node stays so until it confirms an entry, or until another node confirms one to it as the leader.
@@ -39,7 +42,7 @@ class _Member(NamedTuple):
 
 
 class _Wait(NamedTuple):
-    """When a node last made progress, and its state at that time. `match` is the latest one."""
+    """When a node last made progress, with its start count, term and last index then. Only `match` is kept current."""
 
     since_ms: int
     starts: int
@@ -56,9 +59,13 @@ class ProgressWatch:
         self._waits: dict[tuple[int, int], _Wait] = {}
         """By group and node. A node that does not answer begins again when it returns, unless it was stuck."""
         self._marked_ms = 0
+        """The time of the previous frame."""
 
     def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
-        """Return the frame with `NodeFrame.stuck` filled in. `now_ms` is the frame's time on a monotonic clock."""
+        """Update each follower's wait, and return the frame with `NodeFrame.stuck` filled in.
+
+        `now_ms` is the frame's time on a monotonic clock.
+        """
         poll = _Poll(
             frame=frame,
             now_ms=now_ms,
@@ -82,6 +89,7 @@ class ProgressWatch:
                     if waiting_group == group:
                         waits[group, node] = kept_wait
                 continue
+            # During an election, the member with the highest term and the longest log stands in for the leader.
             leader = max(
                 claimants or members, key=lambda member: (member.state.term, member.state.last)
             )
@@ -101,7 +109,7 @@ class ProgressWatch:
 
 
 def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
-    """Return the nodes that answer, for group 0 and for each group that is awake on some node."""
+    """Return, by group, the nodes with a fresh status. Quiescent groups are left out, except group 0."""
     groups = defaultdict(list)
     for node_frame in frame.nodes:
         if node_frame.fresh and node_frame.snapshot:
@@ -115,10 +123,9 @@ def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
 
 
 class _Poll(NamedTuple):
-    """One frame, with the followers' waits from the frame `step_ms` before it.
+    """One frame, with the followers' waits from the frame `step_ms` before it (`before`, by group and node).
 
-    A *wait* lasts while the leader expects a follower to confirm entries. `held` has the nodes
-    whose messages a fault holds, and `crossing` the result of `crossing_appends`.
+    `held` has the nodes whose messages a fault holds, and `crossing` the result of `crossing_appends`.
     """
 
     frame: ClusterFrame
@@ -129,9 +136,9 @@ class _Poll(NamedTuple):
     crossing: set[tuple[int, int, int]]
 
     def wait_of(self, member: _Member, leader: _Member) -> _Wait | None:
-        """Return the leader's wait for a member; None if there is none.
+        """Return the leader's updated wait for a member, with `is_stuck` decided; None if the leader does not wait for it.
 
-        During an election, `leader` is the member with the newest log.
+        During an election, `leader` is the member with the newest log, and nobody becomes stuck.
         """
         node_frame, state = member
         leader_frame, leader_state = leader
@@ -139,21 +146,22 @@ class _Poll(NamedTuple):
             fault.cuts_appends(leader_frame.node, node_frame.node) for fault in self.frame.faults
         )
         match = _awaited_match(node_frame, leader_frame, leader_state, is_cut=is_cut)
+        # While a fault holds the messages of either node, no progress is expected.
         if match is None or not self.held.isdisjoint((node_frame.node, leader_frame.node)):
             return None
         wait = self._continued(member, leader, match)
         if wait is None or not leader.leads:
             return wait
         follows = (state.leader, state.term) == (leader_frame.node, leader_state.term)
-        # `ClusterFrame.healthy` itself leaves out a node that does not follow the leader of group 0.
+        # In group 0, a node that does not follow the leader needs no mark: it already counts as unhealthy.
         can_get_stuck = node_frame is not leader_frame and (follows or state.group != 0)
         if can_get_stuck and not wait.is_stuck:
             lag = node_frame.snapshot.lag if node_frame.snapshot else None
             answers_wait_for_disk = lag and lag.cause == "disk"
             is_heard = not leader_frame.misses(node_frame.node) or answers_wait_for_disk
             if _is_writing(node_frame, state, leader_state) and is_heard:
-                return None  # a slow disk has its own obstacle
-            # Only the time counts in which both nodes ran, as their statuses prove.
+                return None  # it is reported as a slow or stalled disk instead
+            # Count only up to the older of the two statuses, because later progress would not be visible yet.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
             if waited_ms >= STUCK_MS:
                 waited_ms -= self._excused_ms(member, leader_frame, wait)
@@ -161,21 +169,21 @@ class _Poll(NamedTuple):
         return wait._replace(match=match)
 
     def _excused_ms(self, member: _Member, leader_frame: NodeFrame, wait: _Wait) -> int:
-        """Return how much of a wait the distance, delays and an emulated sync explain.
+        """Return how much of a wait does not count, because distance, delay faults and an emulated sync explain it.
 
-        A wait from an earlier term also includes an election, and the search for the end of the
-        node's log.
+        A wait from an earlier term also includes an election, and the new leader's search for the end of the node's
+        log.
         """
-        trip_ms = answer_ms(self.frame, leader_frame.node, member.part.node)
-        if trip_ms and wait.term != member.state.term:
-            return _limit_ms(leader_frame) + _ELECTION_TRIPS * trip_ms
-        return trip_ms
+        round_trip_ms = answer_ms(self.frame, leader_frame.node, member.part.node)
+        if round_trip_ms and wait.term != member.state.term:
+            return _limit_ms(leader_frame) + _ELECTION_TRIPS * round_trip_ms
+        return round_trip_ms
 
     def _continued(self, member: _Member, leader: _Member, match: int) -> _Wait | None:
-        """Return the member's earlier wait, or a new one if it has made progress; None if it lacks nothing.
+        """Return the member's earlier wait, or a new one if it has made progress; None if it lacks no entries.
 
-        While an Append crosses a narrow link to the member, the start of the wait moves along with
-        the time.
+        The time in which an Append crosses a narrow link to the member does not count, so it moves the wait's start
+        forward.
         """
         (node_frame, state) = member
         since_ms = self.now_ms - min(member.age_ms, leader.age_ms)
@@ -183,7 +191,7 @@ class _Poll(NamedTuple):
         wait = self.before.get((state.group, node_frame.node))
         if wait is None or _has_moved(wait, new_wait, state.commit):
             if member is leader or (not leader.leads and state.last >= leader.state.last):
-                return None  # it lacks nothing, so it only keeps a wait of an earlier term
+                return None  # no log is ahead of its own, so no new wait begins
             wait = new_wait
         if (leader.part.node, node_frame.node, state.group) in self.crossing:
             return wait._replace(since_ms=min(self.now_ms, wait.since_ms + self.step_ms))
@@ -191,7 +199,7 @@ class _Poll(NamedTuple):
 
 
 def answer_ms(frame: ClusterFrame, leader: int, node: int) -> int:
-    """Return how long a healthy follower may need to confirm an entry, for its distance, delays and its sync."""
+    """Return how long a healthy follower may need to confirm an entry: the round trip, delay faults and one emulated sync."""
     hardware = frame.hardware
     links = ((leader, node), (node, leader))
     delays_ms = sum(
@@ -202,7 +210,7 @@ def answer_ms(frame: ClusterFrame, leader: int, node: int) -> int:
 
 
 def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:
-    """Return sender, receiver and group of the Appends that are crossing narrow links."""
+    """Return (sender, receiver, group) for each Append that is still in transit on a link with limited bandwidth."""
     return {
         (node_frame.node, link.node, group)
         for node_frame in frame.nodes
@@ -215,13 +223,15 @@ def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:
 def _awaited_match(
     node_frame: NodeFrame, leader_frame: NodeFrame, leader_state: GroupSnapshot, *, is_cut: bool
 ) -> int | None:
-    """Return the index that a node has confirmed to the leader; None if nobody waits for the node.
+    """Return a node's match index while the leader waits for it to confirm entries; None if the leader does not wait.
 
-    If its Appends are cut, the next write would wait, so it counts as awaited already.
+    If the node's Appends are cut (`is_cut`), or the leader does not hear it, the next write would wait for it. So
+    that counts as waiting too.
     """
-    if leader_state.role != "leader":
+    if leader_state.role != "leader":  # an election: nobody has confirmed anything yet
         return 0
     if node_frame is leader_frame:
+        # The leader itself waits until its log is committed, or any follower has confirmed an entry to it.
         is_confirmed = leader_state.commit >= leader_state.last or any(
             peer.match for peer in leader_state.peers
         )
@@ -235,7 +245,8 @@ def _awaited_match(
 def _is_writing(node_frame: NodeFrame, state: GroupSnapshot, leader_state: GroupSnapshot) -> bool:
     """Tell whether a follower has entries that wait for its stalled or slow disk.
 
-    The time that an emulated disk needs is no stall, but it shows as lag.
+    A slow emulated disk reports no stall. It shows as a lag with the cause "disk", in the follower's or the leader's
+    status.
     """
     assert node_frame.snapshot is not None
     lags = (node_frame.snapshot.lag, *(leader_state.lags or ()))
@@ -250,8 +261,8 @@ def _has_moved(before: _Wait, now: _Wait, commit: int) -> bool:
     """
     if now.match > before.match:
         return True
-    has_more = now.term != before.term and commit > before.last
-    return not before.is_stuck and (has_more or now.starts != before.starts)
+    has_newer_commits = now.term != before.term and commit > before.last
+    return not before.is_stuck and (has_newer_commits or now.starts != before.starts)
 
 
 def _limit_ms(leader_frame: NodeFrame) -> int:

@@ -1,4 +1,7 @@
-"""Words for Raft's messages, and for what a Raft node does. The rest of the record knows no protocol."""
+"""One-line summaries of Raft's messages, and of what a Raft node does. The rest of the message log knows no protocol.
+
+A *family* is a group of routine kinds, such as "heartbeats", whose records a diagram may fold into one row.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
@@ -31,17 +34,20 @@ def _vote_summary(fields: Fields) -> str:
 
 
 def _timeout_now_summary(fields: Fields) -> str:
+    """Describe a TimeoutNow, with which a leader hands over: its term, and why the leader does so."""
     reason = reason_of(fields.get("reason", Reason.REQUEST)).name.lower().replace("_", " ")
     return f"term {fields['term']}, reason: {reason}"
 
 
 def _append_summary(fields: Fields) -> str:
+    """Describe an Append: "term 3, 8-9 after 7 of term 2, commit 6"."""
     previous = fields["prev_index"]
     entries = _span(previous + 1, previous + fields["entries"]) if fields["entries"] else "nothing"
     return f"term {fields['term']}, {entries} after {previous} of term {fields['prev_term']}, commit {fields['commit']}"
 
 
 def _append_reply_summary(fields: Fields) -> str:
+    """Describe an AppendReply: "term 3, stored to 9" or "term 3, rejected"."""
     result = f"stored to {fields['index']}" if fields["ok"] else "rejected"
     return f"term {fields['term']}, {result}"
 
@@ -58,7 +64,7 @@ def _sync_summary(fields: Fields) -> str:
 
 
 def discards(fields: Fields) -> str:
-    """Say how a log is repaired: "discards 3 entries of term 3"."""
+    """Say which conflicting entries a node removes from its log: "discards 3 entries of term 3"."""
     return f"discards {_entries(fields['entries'])} of term {fields['term']}"
 
 
@@ -106,7 +112,7 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
 
 
 def check_kinds(kinds: Iterable[str], where: str) -> None:
-    """Raise `UsageError` unless `filtered` knows each word, as a kind or a family. `where` names the option."""
+    """Raise `UsageError` unless each word is a kind or a family of messages. `where` names the option for the error."""
     families = dict.fromkeys(family for family, _ in _WORDS.values() if family)
     known = [word.lower() for word in (*_WORDS, *families, GAP)]
     for kind in kinds:
@@ -115,19 +121,22 @@ def check_kinds(kinds: Iterable[str], where: str) -> None:
 
 
 class ReadRounds:
-    """Recognizes the heartbeats by which a leader confirms a read, and their replies. They are no routine."""
+    """Finds the heartbeats, and their replies, by which a leader confirms that it still leads before it answers a read.
+
+    A *round* is the number that the leader gives such a check. Its heartbeats and their replies carry that number.
+    """
 
     def __init__(self) -> None:
         self._reads: dict[tuple[str, int | None], tuple[int, int]] = {}
         """By leader and group: the term and the number of its last round for reads."""
         self._seen: dict[tuple[str, str, int | None], tuple[int, int]] = {}
-        """By link and group: those of the last heartbeat or reply. Later heartbeats repeat the number."""
+        """By sender, receiver and group: the term and round of the last heartbeat or reply. Later ones repeat the round."""
 
     def marked(self, record: MessageRecord) -> MessageRecord:
-        """Return a new record, moved into the family of reads if it confirms a read.
+        """Return the record, moved into the family of reads if it is a heartbeat or reply that confirms a read.
 
-        That is the first heartbeat or reply on each link that carries the round of the leader's
-        last read.
+        That is the first heartbeat or reply on each link that carries the round of the leader's last read. So pass
+        every record, in order.
         """
         if (
             record.kind not in ("read", "Heartbeat", "HeartbeatReply")
@@ -149,7 +158,7 @@ class ReadRounds:
 
 
 def describe(kind: str, fields: Fields) -> tuple[str, str]:
-    """Return the family and the summary of a record. A rejected append is rare, so it has no family."""
+    """Return the family and the summary of a record. A rejected append gets no family, so that it is never folded away."""
     family, summarize = _WORDS[kind]
     if not fields.get("ok", True):
         family = ""

@@ -1,4 +1,8 @@
-"""Rates of a node (entries, syncs and bytes per second), computed from its reports of the last second."""
+"""Rates of a node (entries, syncs and bytes per second), computed from its reports of the last second.
+
+A *snapshot* is one status report with the node's counters, and a *history* has a node's recent snapshots, oldest first.
+A *real server* is a third-party system, such as etcd. The *tracer* measures the writes and syncs of its files.
+"""
 
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -33,10 +37,10 @@ class Seen(NamedTuple):
 
 
 def remember(history: deque[Seen], seen: Seen) -> None:
-    """Append a snapshot to a node's history. It replaces the last one if that followed its predecessor within `GAP_S`.
+    """Append a snapshot to a node's history. If the last two are less than `GAP_S` apart, replace the last one instead.
 
-    An operation polls every few ms. If all its snapshots were kept, they would push the older ones
-    out, and no rate would be known meanwhile.
+    A running command polls every few ms. If all its snapshots were kept, they would push the older ones out of the
+    bounded history, and no rate would be known meanwhile.
     """
     if len(history) > 1 and history[-1].at_s - history[-2].at_s < GAP_S:
         history.pop()
@@ -44,9 +48,9 @@ def remember(history: deque[Seen], seen: Seen) -> None:
 
 
 def outdate(history: deque[Seen], oldest_shown_s: float) -> None:
-    """Save memory: reduce each snapshot that no frame will show to one group, with the sum of all applied indexes.
+    """Save memory by shrinking the snapshots that no frame will show again, because a later one precedes `oldest_shown_s`.
 
-    The rates need no more. `oldest_shown_s` is the earliest time that a frame may still show.
+    Of the groups, the rates need only the sum of the applied indexes. So one group with that sum replaces them all.
     """
     for index, (seen, later) in enumerate(pairwise([*history])):
         if later.at_s <= oldest_shown_s and len(groups := seen.snapshot.groups) > 1:
@@ -62,24 +66,25 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     """
     if history[-1].snapshot.server is None:
         return _in_window(history)
-    reported = _rates_of_server([seen.snapshot for seen in history])
-    if history[-1].snapshot.disk is None or (watched := _in_window(history)) is None:
-        return reported
+    server_rates = _rates_of_server([seen.snapshot for seen in history])
+    if history[-1].snapshot.disk is None or (traced_rates := _in_window(history)) is None:
+        return server_rates
     return replace(
-        reported or _NO_RATES,
-        file_bytes_per_s=watched.file_bytes_per_s,
-        disk=watched.disk,
+        server_rates or _NO_RATES,
+        file_bytes_per_s=traced_rates.file_bytes_per_s,
+        disk=traced_rates.disk,
     )
 
 
 def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
-    """Return the packets of a node in about the last second; None without a switch, or with too few reports."""
+    """Return a node's packets per second at the packet switch; None without a switch, or with too few reports."""
     counts = {}
     for seen in history:
         server = seen.snapshot.server
         if server and server.packets:
             counts[seen.at_s] = server.packets
     now_s = history[-1].at_s
+    # Compare with the report that is closest to one window old. Less than half a window would be too noisy.
     older = [at_s for at_s in counts if at_s <= now_s - RATE_WINDOW_S / 2]
     if now_s not in counts or not older:
         return None
@@ -95,7 +100,10 @@ def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
 
 
 def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:
-    """Return what a node that has died or frozen did in the window that ends now; None if nothing."""
+    """Return the rates of a node that has died or frozen, over the second before `now_s`.
+
+    None if its last report is older than that, or if it is a real server.
+    """
     if not history or history[-1].at_s <= now_s - RATE_WINDOW_S or history[-1].snapshot.server:
         return None
     return _in_window(history, max(now_s, history[-1].at_s))
@@ -121,6 +129,7 @@ def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates
             elapsed = now_s - first.at_s
             is_enough = elapsed >= RATE_WINDOW_S / 2
             return (
+                # The window starts exactly at the first snapshot, so there is nothing to interpolate.
                 _rates_between(first.snapshot, first.snapshot, 0, new, elapsed)
                 if is_enough
                 else None
@@ -128,6 +137,7 @@ def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates
         # Counters begin at 0. The applied index does not, so it counts from the first report.
         zero = NodeSnapshot(new.node, new.incarnation, new.pid, 0, first.snapshot.groups)
         history = Seen(min(first.at_s - uptime_s, start_s), zero), first
+    # The two snapshots around the start of the window.
     before, after = next(
         (older, newer) for older, newer in pairwise(history) if newer.at_s > start_s
     )
@@ -138,21 +148,22 @@ def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates
 def _rates_of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
     """Return the rates of a real server's log; None with too few readings.
 
-    The server's counters are read less often than its status is sent, so the times of the readings
-    count.
+    Several statuses may repeat one reading of the server's counters. So the rates use the time of each reading
+    (`counted_ns`), and not that of the status.
     """
-    counted = {
+    counters_by_time = {
         snapshot.server.counted_ns / 1e9: snapshot.wal
         for snapshot in history
         if snapshot.server and "wal" in snapshot.server.known
     }
     now_s = history[-1].server.counted_ns / 1e9 if history[-1].server else 0
-    older = [at_s for at_s in counted if at_s <= now_s - RATE_WINDOW_S / 4]
-    if now_s not in counted or not older:
+    # Compare with the reading that is closest to one window old, and at least a quarter of a window old.
+    older = [at_s for at_s in counters_by_time if at_s <= now_s - RATE_WINDOW_S / 4]
+    if now_s not in counters_by_time or not older:
         return None
     start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
-    old = counted[start_s]
-    new = counted[now_s]
+    old = counters_by_time[start_s]
+    new = counters_by_time[now_s]
     elapsed = now_s - start_s
     fsyncs = new.fsyncs - old.fsyncs
     entries = new.entries - old.entries
@@ -186,10 +197,11 @@ def _rates_between(
     if new.writes is not None:
         writes = rate(lambda snapshot: _writes(snapshot).acked)
         user_bytes = rate(lambda snapshot: _writes(snapshot).user_bytes)
+        # -1 means that the node could not measure it.
         if all(_writes(snapshot).file_bytes >= 0 for snapshot in (before, after, new)):
             file_bytes = rate(lambda snapshot: _writes(snapshot).file_bytes)
     disk = None
-    if new.disk is not None:
+    if new.disk is not None:  # the tracer's count replaces the node's own
         syncs = rate(lambda snapshot: _disk(snapshot).fsyncs)
         file_bytes = rate(lambda snapshot: _disk(snapshot).bytes_written)
         disk = DiskRates(syncs, file_bytes, round(file_bytes / syncs) if syncs else None)
@@ -227,12 +239,12 @@ def _writes(snapshot: NodeSnapshot) -> WritesSnapshot:
 
 
 def _eighths(value: float) -> float:
-    """Round to 1/8. More digits mean nothing, and take 6 of 8 bytes in every recorded frame."""
+    """Round to a multiple of 1/8. More precision means nothing, and would make every recorded frame larger."""
     return round(value * 8) / 8
 
 
 def _data_channels(snapshot: NodeSnapshot) -> list[LaneSnapshot]:
-    """Return the traffic with peers and clients, without the status polls, which are 100 times an idle node's traffic."""
+    """Return the channels to peers and clients, without "admin", whose polls are 100 times an idle node's traffic."""
     return [lane for lane in snapshot.traffic.lanes if lane.lane != "admin"]
 
 

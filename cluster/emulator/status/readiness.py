@@ -1,4 +1,7 @@
-"""What a cluster may lose now, and who has caught up, by what its leaders report (`node.policy.readiness`)."""
+"""How many nodes a cluster may lose now, and which have caught up, by what its leaders report (`node.policy.readiness`).
+
+An *obstacle* is what keeps a running node from voting or storing entries, such as a full disk.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -15,20 +18,21 @@ _WORDS: Final = {
 }
 """JSON and metrics have the values of these obstacles, which are too short for a reader."""
 _HARMLESS: Final = (None, Obstacle.NO_VOTE, Obstacle.NO_RECORDS)
-"""An outgoing voter still votes, and Raft does not need the records of logs."""
+"""With these, a node may still vote and lead: an outgoing voter votes, and Raft needs no records of distributed logs."""
 
 
 def spare_nodes(frame: ClusterFrame, group: int = 0, among: Iterable[int] | None = None) -> int:
-    """Return how many more of these nodes (default: the connected ones) may fail; below 0 if they cannot serve.
+    """Return how many of the nodes `among` (default: the connected ones) may still fail; below 0 if they are too few already.
 
-    The rest must be a quorum that can vote, and one of them must be able to lead.
+    The remaining nodes must be a quorum that can vote, and one of them must be able to lead.
     """
     nodes = tuple(frame.connected(group) if among is None else among)
     can_lead = {node for node in nodes if frame.obstacle(node, group) in _HARMLESS}
     can_vote = tuple(
         node for node in nodes if node in can_lead or _only_applies(frame, node, group)
     )
-    can_lead &= set(frame.deciding(group, can_vote))
+    can_lead &= set(frame.deciding(group, can_vote))  # only a voter can lead
+    # `_margin` is the number of voters beyond the quorum. One possible leader must remain, too.
     return min(frame._margin(group, can_vote), len(can_lead) - 1)
 
 
@@ -46,7 +50,7 @@ def lag_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
 
 
 def obstacle_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
-    """Say what keeps a node from its work; "" if nothing is known."""
+    """Say what keeps a node from voting or storing entries, such as "disk full"; "" if nothing is known."""
     if (obstacle := frame.obstacle(node, group)) is None:
         return ""
     if (lag := frame.lag(node, group)) and obstacle is Obstacle.FAR_BEHIND:
@@ -56,6 +60,7 @@ def obstacle_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
 
 def caught_up_in_all_groups(frame: ClusterFrame) -> set[int]:
     """Return the healthy nodes that have applied all that is committed, in every group."""
+    # `frame.caught_up` checks group 0, so only the other groups are checked here.
     commits = {state.group: state.commit for state in _leading(frame) if state.group}
     return {
         node
@@ -71,7 +76,7 @@ def leaderless_groups(frame: ClusterFrame) -> list[int]:
 
 
 def _leading(frame: ClusterFrame) -> list[GroupSnapshot]:
-    """Return the states of all nodes that claim to lead a group, the latest terms last."""
+    """Return the group states in which a running node claims to lead, sorted by term so that the newest claim is last."""
     running = (
         node_frame for node_frame in frame.nodes if node_frame.fresh or node_frame.is_overdue
     )

@@ -1,4 +1,7 @@
-"""The reads of a whole cluster. Nodes count those of users, and the cluster's own load counts its own."""
+"""The read rate and latency of a whole cluster.
+
+The *load* is the cluster's built-in load generator. It counts its own reads, and the nodes count those of other clients.
+"""
 
 from typing import NamedTuple
 
@@ -21,9 +24,9 @@ def reading_load(frame: ClusterFrame) -> LoadFigures | None:
 
 
 def reads_of(frame: ClusterFrame) -> Reads:
-    """Add up all clients. The latency is the load's if it reads, or else that of the slowest node.
+    """Return the reads of all clients. The latency is the load's if it reads, or else that of the slowest node.
 
-    The sum is unknown if a late node may contribute to it.
+    The rate is unknown if a node's status is late, and that node was serving reads or no other reads are reported.
     """
     reads = _reported_reads(frame)
     late_rates = [frame.node(node).rates for node in frame.late()]
@@ -31,13 +34,14 @@ def reads_of(frame: ClusterFrame) -> Reads:
         not reads.reads_per_s
         or any(node_rates and node_rates.reads_per_s for node_rates in late_rates)
     ):
+        # The load measures its latency itself, so that stays known.
         return reads._replace(reads_per_s=None) if reading_load(frame) else Reads()
     return reads
 
 
 def _reported_reads(frame: ClusterFrame) -> Reads:
     """Return the reads that the nodes with a fresh status and the cluster's own load report."""
-    counted = [
+    per_node = [
         (node_frame.rates.reads_per_s, node_frame.snapshot.traffic)
         for node_frame in frame.nodes
         if node_frame.fresh
@@ -45,25 +49,25 @@ def _reported_reads(frame: ClusterFrame) -> Reads:
         and node_frame.rates
         and node_frame.rates.reads_per_s is not None
     ]
-    total = sum(rate for rate, _ in counted)
+    total = sum(rate for rate, _ in per_node)
     if load := reading_load(frame):
         return Reads(total + load.reads_per_s, load.read_p50_ms, load.read_p99_ms, load.stale_per_s)
     return Reads(
-        total if counted else None,
-        max((traffic.read_p50_ns / 1e6 for rate, traffic in counted if rate), default=None),
-        max((traffic.read_p99_ns / 1e6 for rate, traffic in counted if rate), default=None),
+        total if per_node else None,
+        max((traffic.read_p50_ns / 1e6 for rate, traffic in per_node if rate), default=None),
+        max((traffic.read_p99_ns / 1e6 for rate, traffic in per_node if rate), default=None),
     )
 
 
 def _ms(value: float) -> str:
-    """Format a latency as for writes, but with two decimals below 1 ms, because a read can take less than 0.1 ms."""
+    """Format a latency in ms: two decimals below 1, one below 100, and else none. A read can take less than 0.1 ms."""
     if value < 1:
         return f"{value:.2f}"
     return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
 
 
 def read_lines(frame: ClusterFrame) -> list[str]:
-    """Return the line of `status` about reads, if there are any."""
+    """Return the line that `raftdeck status` prints about reads, in a list that is empty if nobody reads."""
     reads = reads_of(frame)
     load = reading_load(frame)
     if not reads.reads_per_s:

@@ -1,4 +1,8 @@
-"""Which regions a cluster can lose now, with the nodes that are already down."""
+"""Which regions a cluster can lose now, with the nodes that are already down.
+
+A distributed log stores each record on a *copyset*, a subset of its *node set*. An *epoch* is a stretch of the log with
+one node set. It is *open* while it takes writes, and must be *sealed* before the next one begins.
+"""
 
 from collections.abc import Mapping, Set
 from typing import Final
@@ -15,10 +19,10 @@ OUT: Final = "already out:"
 
 
 def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
-    """Say for each region what would break without it, as in "the quorum needs".
+    """Return, for each region, what needs it: words such as "the quorum needs", which `outlook` puts before its name.
 
-    The text is "" if the region may fail, and `OUT` if none of its nodes is connected. The result
-    is empty for a system that is not one leader with one majority.
+    The text is "" if the region may fail, and `OUT` if none of its nodes is connected. The result is empty unless the
+    system has one leader and one majority.
     """
     needs_majority = all(part.needs_majority for part in frame.parts)
     if not (has_roles(frame) and is_plain(frame) and needs_majority):
@@ -29,6 +33,7 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
     needed_by = {}
     for name, nodes in regions.items():
         outside = tuple(sorted(connected.difference(nodes)))
+        # The nodes outside this region that could still work together, in spite of any cut links.
         remaining = frame._connected(group, reachable=outside, fresh=outside)
         if connected.isdisjoint(nodes):
             needed_by[name] = OUT
@@ -44,11 +49,11 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
 
 
 def outlook(needed_by: Mapping[str, str]) -> str:
-    """Say in one line which regions may fail, and what needs the others. Takes the result of `dangers`."""
+    """Turn the result of `dangers` into one line: "one region may fail: eu; the quorum needs us"."""
     by_reason: dict[str, list[str]] = {"": []}
     for name, reason in needed_by.items():
         by_reason.setdefault(reason, []).append(name)
-    spare = by_reason.pop("")
+    spare = by_reason.pop("")  # nothing needs these regions
     which = "one" if by_reason else "any one"
     first = f"{which} region may fail: {', '.join(spare)}" if spare else "NO REGION TO SPARE"
     return "; ".join([first, *(f"{why} {', '.join(names)}" for why, names in by_reason.items())])
@@ -61,6 +66,7 @@ def _danger_to_logs(frame: ClusterFrame, remaining: Set[int]) -> str:
     )
     for node_set, regions in node_sets:
         placement = placement_of(node_set, regions)
+        # An open epoch must be sealed and read after the failure. A closed one only has to stay readable.
         if node_set.is_open:
             is_safe = placement.can_seal(remaining) and placement.can_read(remaining)
         else:
@@ -73,8 +79,8 @@ def _danger_to_logs(frame: ClusterFrame, remaining: Set[int]) -> str:
 def _keeps_records(frame: ClusterFrame, placement: Placement, remaining: Set[int]) -> bool:
     """Tell whether the closed epochs of a log stay readable from the remaining nodes.
 
-    Each copyset needs a read quorum of certain copies. Certain are the write quorum's copies, less
-    one for each lost node, and the copies on nodes that have finished their repair.
+    Each copyset must be sure to keep a read quorum of copies. Two counts are sure, and the larger one is used: the
+    write quorum less the lost nodes, and the remaining nodes that have finished their repair.
     """
     write_quorum = placement.replication.w
     read_quorum = placement.replication.r
@@ -84,12 +90,14 @@ def _keeps_records(frame: ClusterFrame, placement: Placement, remaining: Set[int
         if node_frame.reported and node_frame.reported.dlog
     }
     stored = {node: dict(report.copysets) for node, report in logs.items()}
+    # `members` is empty until a node has caught up, and until then its other fields may be old.
     repaired = [
         node
         for node, report in logs.items()
         if node in remaining and report.members and not (report.repairing or report.missing)
     ]
     copysets = set(placement.copysets)
+    # A status lists at most `ROWS_MAX` copysets, so a full list may have been cut short.
     are_reports_complete = len(stored) == len(frame.nodes) and all(
         len(counts) < ROWS_MAX for counts in stored.values()
     )

@@ -17,8 +17,11 @@ _PREFERRED: Final = ("resume", "start", "heal", None)
 
 
 def remedy(frame: ClusterFrame, node_frame: NodeFrame) -> str | None:
-    """Return the verb of `raftdeck node` that brings an absent node back. None: it refuses its files."""
-    if node_frame.process.state.alive:
+    """Return the verb of `raftdeck node` that brings a frozen or dead node back: "resume", "heal" or "start".
+
+    None if no verb helps, because the node has refused its files and would do so again.
+    """
+    if node_frame.process.state.alive:  # it has a process but does not run, so it is frozen
         return "resume"
     if any(
         fault.action.startswith("file-") and node_frame.node in fault.nodes
@@ -29,7 +32,7 @@ def remedy(frame: ClusterFrame, node_frame: NodeFrame) -> str | None:
 
 
 def advice(frame: ClusterFrame, away: Sequence[NodeFrame], count: int) -> str:
-    """Say how to bring `count` of the absent nodes back. Those that are likeliest to work come first."""
+    """Return the commands that bring `count` of the nodes in `away` back, choosing those that are likeliest to work."""
     under_fault = {
         node
         for fault in frame.faults
@@ -46,11 +49,11 @@ def advice(frame: ClusterFrame, away: Sequence[NodeFrame], count: int) -> str:
     names_by_verb: dict[str | None, list[str]] = {}
     for node_frame in sorted(away, key=rank)[:count]:
         names_by_verb.setdefault(remedy(frame, node_frame), []).append(frame.names(node_frame.node))
-    if refusing := names_by_verb.get(None):
+    if refusing := names_by_verb.get(None):  # no verb helps these nodes
         return (
             f"too few nodes can start from their files; for the reason: raftdeck logs {refusing[0]};"
             " if the files are lost: raftdeck recover --help"
         )
     commands = (f"raftdeck node {verb} {','.join(names)}" for verb, names in names_by_verb.items())
-    lost = _IF_LOST if "start" in names_by_verb and frame.kind.runs_raft else ""
-    return f"{lost}next: {' && '.join(commands)}"
+    data_loss_note = _IF_LOST if "start" in names_by_verb and frame.kind.runs_raft else ""
+    return f"{data_loss_note}next: {' && '.join(commands)}"

@@ -1,6 +1,9 @@
 """Turns a selector (`n3`, `leader`, `followers,n5`, …) into node ids.
 
 A pure function of a text, a frame and (for `random`) a generator. `SELECTORS` is the table for the help.
+
+A *term* is one selector of a comma-separated list. A *part* is a set of nodes that run one server of a recipe, such as an
+application or its etcd. The *serving* part is the one that clients use; without parts, it is the whole cluster.
 """
 
 import random
@@ -50,8 +53,8 @@ def _in_state(*states: ProcessState) -> Callable[[status.frames.ClusterFrame], l
 
 def _followers(frame: status.frames.ClusterFrame) -> list[int]:
     """Return the running nodes of the serving part that neither lead nor are learners."""
-    others = {*_leaders(frame.serving()), *frame.learners()}
-    return [node for node in _UP(frame.serving()) if node not in others]
+    excluded = {*_leaders(frame.serving()), *frame.learners()}
+    return [node for node in _UP(frame.serving()) if node not in excluded]
 
 
 def _leaders(frame: status.frames.ClusterFrame) -> list[int]:
@@ -67,6 +70,7 @@ def _majority(frame: status.frames.ClusterFrame) -> list[int]:
 
 
 def _minority(frame: status.frames.ClusterFrame) -> list[int]:
+    """Return the nodes of the serving part that are not in `_majority`, including the learners."""
     majority = _majority(frame)
     return [node for node in _all(frame.serving()) if node not in majority]
 
@@ -119,11 +123,11 @@ def describe_selectors() -> str:
 
 
 def is_selector(term: str) -> bool:
-    """Tell whether a word could select nodes in some cluster."""
+    """Tell whether a word has the form of a selector. It need not match a node of any running cluster."""
     term = term.lower()
     if _REGION.fullmatch(term):
         return True
-    if match := _OF_PART.fullmatch(term):
+    if match := _OF_PART.fullmatch(term):  # PART:WORD, such as "app:leader"
         return match[2] in _WORDS
     return (
         any(pattern.fullmatch(term) for pattern in (_NODE, _PARTITION, _COORDINATOR))
@@ -132,14 +136,18 @@ def is_selector(term: str) -> bool:
 
 
 def check_parts(text: str, parts: Sequence[Part]) -> None:
-    """Raise `UsageError` if a list of selectors names a part that is not among these."""
+    """Raise `UsageError` if a selector in `text`, such as "app:leader", names a part that is not in `parts`."""
+    # In a scenario, a "-" before a term excludes its nodes.
     for term in re.split(",-?", text.lower()):
         if (match := _OF_PART.fullmatch(term.strip())) and not _region_in(term.strip(), parts):
-            part_named(parts, match[1])
+            part_named(parts, match[1])  # raises for an unknown name
 
 
 def regions_in(selectors: Sequence[str]) -> set[str]:
-    """Return the regions that selectors name. "region:leader" and the like are left out: they may mean a part."""
+    """Return the regions that selectors such as "region:eu" name, also excluded ones (",-region:eu").
+
+    "region:leader" and the like are left out, because they may select within a part that is called "region".
+    """
     terms = (_REGION.fullmatch(term) for term in re.split(",-?", ",".join(selectors).lower()))
     return {found[1] for found in terms if found and found[1] not in _WORDS}
 
@@ -173,7 +181,7 @@ def _of_region(frame: status.frames.ClusterFrame, name: str) -> list[int]:
 
 
 def refuse_coordinators(text: str) -> None:
-    """Check selectors for a cluster without Kafka's API before any is resolved. Raises `UsageError`."""
+    """Raise `UsageError` if `text` has a "coordinator:NAME" selector. Call it for a cluster without Kafka's API."""
     for term in map(str.strip, text.split(",")):
         if _COORDINATOR.fullmatch(term):
             raise _needs_kafka(term)
@@ -223,7 +231,7 @@ def _select_one(
     """Return the nodes for one selector, and a note for the user if the choice was random."""
     term = typed.lower()
     if any(part.name == term for part in frame.parts if part.name):
-        term += ":all"
+        term += ":all"  # the bare name of a part means all its nodes
     if region := _region_in(term, frame.parts):
         return _of_region(frame, region), ""
     if match := _OF_PART.fullmatch(term):
@@ -236,6 +244,7 @@ def _select_one(
         group = int(match[1])
         if group < frame.groups:
             return [_leader(frame, group)], ""
+    # The names of topics and consumer groups are case-sensitive, so these two patterns match the text as typed.
     elif match := _PARTITION.fullmatch(typed):
         return [_partition_leader(frame, match[1], match[2])], ""
     elif match := _COORDINATOR.fullmatch(typed):
@@ -245,6 +254,7 @@ def _select_one(
     elif term == "follower":
         return _random(frame, tuple(_followers(frame)), seed, term)
     elif term == "leader" and len(leaders := _leaders(frame.serving())) > 1:
+        # A sharded server has several leaders, and "leader" means one of them.
         return _random(frame, tuple(leaders), seed, term)
     elif term in _SETS:
         found = _SETS[term](frame)
@@ -274,6 +284,7 @@ def _select_in_part(
     try:
         nodes, note = _select_one(word, frame.of_part(part), candidates_in_part, seed)
     except CommandError as error:
+        # The error quotes only `word`. Show the selector as the user typed it.
         text = str(error).replace(repr(word), repr(f"{name}:{word}"))
         raise CommandError(error.exit_code, text) from None
     return nodes, f"{name}:{note}" if note else ""
@@ -302,6 +313,7 @@ def _leader(frame: status.frames.ClusterFrame, group: int) -> int:
         raise CommandError(Exit.FAILED, why)
     leader = frame.leader(group)
     parts = frame.serving().parts
+    # The recipe has named parts, so the error names the one that serves clients.
     if leader is None and parts and (name := parts[0].name):
         if not parts[0].has_roles:
             raise CommandError(Exit.FAILED, f"the part {name} has no [role], so no leader is known")
@@ -324,7 +336,7 @@ def _partition_leader(frame: status.frames.ClusterFrame, log: str, number: str |
 
     if any(part.name == log for part in frame.parts) and not kafka.is_real(frame):
         raise UsageError(f"selector 'leader:{log}': write {log}:leader for the leader of this part")
-    if frame.server:
+    if frame.server:  # a real server: ask Kafka's metadata instead of raftdeck's distributed logs
         if number is None and any(
             row.number for row in kafka.partitions(frame) if row.topic == log
         ):
@@ -338,9 +350,11 @@ def _partition_leader(frame: status.frames.ClusterFrame, log: str, number: str |
     name = f"{log}/{number or 0}"
     if row is not None:
         sessions = frame.brokers
+        # With Kafka's gateways, the leader is the broker that clients are told. Otherwise it is the sequencer.
         leader = sessions.roles(row.id, row.replicas).leader if sessions else row.sequencer
         if leader > 0:
             return leader
+    # The statuses may list only some partitions. A missing one surely does not exist only if all are listed.
     total = max((report.total for report in dlog.reports(frame).values()), default=0)
     if row is None and len(all_rows) >= total:
         known = [f"{row.log}/{row.number}" for row in all_rows]
@@ -370,19 +384,20 @@ def _coordinator(frame: status.frames.ClusterFrame, name: str) -> int:
     from cluster.emulator.status.brokers import coordinator
     from cluster.emulator.status.kafka import coordinator_of
 
-    if frame.server:
+    if frame.server:  # a real server, not raftdeck's own nodes
         return _of_real_kafka(lambda: coordinator_of(frame, name))
     if frame.brokers is None:
         raise _needs_kafka(f"coordinator:{name}")
-    if not (able := frame.able_brokers()):
+    if not (registered_brokers := frame.able_brokers()):
         raise CommandError(Exit.FAILED, f"no node can coordinate {name!r}; see: raftdeck status")
-    return coordinator(name, able, frame.brokers)
+    return coordinator(name, registered_brokers, frame.brokers)
 
 
 def _valid_selectors(frame: status.frames.ClusterFrame) -> str:
     """List the selectors that work in this cluster, for an error message."""
     valid = [frame.names.join(_all(frame), ", "), "leader"]
     valid.append("leader:GROUP" if frame.groups > 1 else "leader:0")
+    # "leader" is listed already. Without parts, "leaders" would mean the same.
     valid += [name for name in _SETS if name != "leader" and (frame.parts or name != "leaders")]
     valid += ["follower", "random"]
     if frame.kind.runs_raft or any(

@@ -1,4 +1,8 @@
-"""What the frames say about real servers."""
+"""What the frames say about real servers: third-party systems, such as etcd, that run as the nodes of a cluster.
+
+A *recipe* describes how to run such a server. A server reports only some metrics, and lists them in `known`.
+A *part* is a set of nodes that run the same server, such as an application or its etcd.
+"""
 
 from collections.abc import Collection
 from typing import Any, Final
@@ -31,8 +35,9 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
     taken for a measurement.
     """
     document = frame.encode()
-    if not frame.kind.is_polled:
+    if not frame.kind.is_polled:  # not a real server
         return document
+    # Keep only the knobs that apply to a real server.
     _null_all_but(
         document["knobs"] or {},
         (
@@ -49,6 +54,7 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
         ),
     )
     for node in document["nodes"]:
+        # Each group's state, with the names of the fields that the server has reported in it.
         groups = [(group, node["last_known"] or ()) for group in node["last_groups"]]
         for snapshot in filter(None, (node["snapshot"], node["last_snapshot"])):
             known = snapshot["server"]["known"] if snapshot["server"] else ()
@@ -81,7 +87,7 @@ def title_of(frame: ClusterFrame) -> str:
 
 
 def has_packets(frame: ClusterFrame) -> bool:
-    """Tell whether the nodes are on the packet switch."""
+    """Tell whether the nodes' traffic goes through the packet switch, which counts their packets."""
     return any(
         node_frame.reported and node_frame.reported.server and node_frame.reported.server.packets
         for node_frame in frame.nodes
@@ -89,7 +95,7 @@ def has_packets(frame: ClusterFrame) -> bool:
 
 
 def has_traffic(frame: ClusterFrame) -> bool:
-    """Tell whether the operations of a test's clients or the packets are known."""
+    """Tell whether there is traffic to show: the operations of a test's clients, or packet counts."""
     return frame.clients is not None or has_packets(frame)
 
 
@@ -100,7 +106,7 @@ def reports_wal(frame: ClusterFrame) -> bool:
 
 
 def reports_roles(frame: ClusterFrame) -> bool:
-    """Tell whether any server, dead or alive, has a role or is asked for one."""
+    """Tell whether any server, dead or alive, has reported a role, or has a recipe that can find one."""
     return any(
         node_frame.last_group() or (node_frame.server and node_frame.server.has_roles)
         for node_frame in frame.nodes
@@ -135,7 +141,10 @@ def why_not_ready(frame: ClusterFrame) -> tuple[int, str] | None:
 
 
 def _why_not_led(part_frame: ClusterFrame) -> tuple[int, str] | None:
-    """Return a node and the reason if the leaders of one part are not settled."""
+    """Return a node to blame and the reason if one part lacks a leader, has too many, or has a node that does not follow.
+
+    None if all is well, or if the part has no roles.
+    """
     with_roles = [
         node_frame.node
         for node_frame in part_frame.nodes
@@ -148,11 +157,11 @@ def _why_not_led(part_frame: ClusterFrame) -> tuple[int, str] | None:
         return with_roles[0], f"{place}no node reports that it leads"
     if nodes := rivals(part_frame):
         advice = "check the recipe's list of peers, or `leaders` in its [role]"
-        ousted = next(node for node in nodes if node != part_frame.leader())
-        return ousted, f"{place}{claims(part_frame, nodes)}; {advice}"
+        extra_leader = next(node for node in nodes if node != part_frame.leader())
+        return extra_leader, f"{place}{claims(part_frame, nodes)}; {advice}"
     if missing_leaders(part_frame):
-        lacking = next((node for node in with_roles if node not in leaders), with_roles[0])
-        return lacking, f"{place}only {leadership(part_frame)}"
+        non_leader = next((node for node in with_roles if node not in leaders), with_roles[0])
+        return non_leader, f"{place}only {leadership(part_frame)}"
     if not_following := set(with_roles) - set(part_frame.following()):
         return min(
             not_following

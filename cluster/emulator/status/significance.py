@@ -1,4 +1,7 @@
-"""When a difference between two measurements counts. The laboratory and sweeps both decide it here."""
+"""Decides whether two measurements really differ, and whether the machine's load makes them doubtful.
+
+The laboratory and sweeps both use these rules.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -36,7 +39,7 @@ class MachineLoad:
 
     @property
     def is_hidden(self) -> bool:
-        """Whether emulated hardware decides the results, so that this load does not matter."""
+        """Whether the machine's load is known not to affect the results, because slower emulated hardware limits them."""
         return self.behind is not None and self.is_judged and not self.is_behind
 
     @property
@@ -51,7 +54,7 @@ class MachineLoad:
 
     @property
     def warning(self) -> str:
-        """What a reader of the results must know; empty if the machine has spare capacity."""
+        """A warning that the machine's load affects the results; empty if it does not."""
         if self.is_hidden:
             return ""
         if self.is_behind:
@@ -62,7 +65,7 @@ class MachineLoad:
 
 
 def mean_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
-    """Return the mean of the known loads."""
+    """Return the mean of the loads that are not None; None if there are none."""
     if not (known := [load for load in loads if load]):
         return None
     behind = [load.behind for load in known if load.behind is not None]
@@ -70,12 +73,13 @@ def mean_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
         fmean(load.busy for load in known),
         fmean(load.others for load in known),
         behind=fmean(behind) if behind else None,
+        # The unjudged samples may all have been behind, so their share must stay below `BEHIND`.
         is_judged=fmean(load.is_judged for load in known) > 1 - BEHIND,
     )
 
 
 def worst_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
-    """Return the load that casts the most doubt on a comparison."""
+    """Return the load that casts the most doubt on a comparison: one with a warning first, then the most behind or busy."""
     known = [load for load in loads if load]
     return max(
         known,
@@ -99,7 +103,7 @@ class Spread(NamedTuple):
 
 
 def spread_of(values: Iterable[float | None]) -> Spread | None:
-    """Return the spread of the known values."""
+    """Return the low end, median and high end of the values that are not None, without the outer tenth at each end."""
     if not (known := sorted(value for value in values if value is not None)):
         return None
     outliers = len(known) // 10
@@ -115,11 +119,11 @@ class Difference(NamedTuple):
 
 
 def compare(before: Spread | None, after: Spread | None, least: float = SAME) -> Difference:
-    """Compare two measurements of one metric.
+    """Tell whether a metric has really changed between two measurements.
 
-    The outcome is "idle" without values, "same" if the medians are close and the spreads narrow,
-    "noise" if the spreads could hide or explain a difference, "unsure" for a factor below `least`,
-    and else "differs".
+    The outcome is "idle" if a median is missing or 0, "same" if the medians are close and the spreads narrow, "noise"
+    if the spreads could hide or explain a difference, "unsure" if the medians differ by a factor below `least`, and
+    else "differs".
     """
     if before is None or after is None or not (before.median and after.median):
         return Difference("idle")
@@ -128,6 +132,6 @@ def compare(before: Spread | None, after: Spread | None, least: float = SAME) ->
     if factor < SAME:  # wide spreads could hide a difference
         is_narrow = max(before.high, after.high) < SURE * min(before.low, after.low)
         return Difference("same" if is_narrow else "noise")
-    if before.low <= after.high and after.low <= before.high:
+    if before.low <= after.high and after.low <= before.high:  # the spreads overlap
         return Difference("noise")
     return Difference("unsure") if factor < least else Difference("differs", ratio)

@@ -1,4 +1,7 @@
-"""Tells when nodes use a longer election timeout than the one that was set (`node.raft.election.timeouts_in_force`)."""
+"""Tells when nodes use a longer election timeout than the one that was set (`node.raft.election.timeouts_in_force`).
+
+A node *stretches* its timeout while its main loop is slow, so that a busy CPU does not cause needless elections.
+"""
 
 from typing import Final, NamedTuple, override
 
@@ -18,7 +21,7 @@ class Stretch(NamedTuple):
 
     @property
     def overrules_user(self) -> bool:
-        """Whether somebody has asked for a timeout below the default, and does not get it."""
+        """Whether the stretch overrides a user's choice: the timeout was set below the default range's lower end."""
         return self.set_ms < ELECTION_MS[0]
 
     @override
@@ -28,7 +31,7 @@ class Stretch(NamedTuple):
 
 
 def stretch_of(frame: ClusterFrame) -> Stretch | None:
-    """Return the longest stretched timeout; None if none is worth a notice."""
+    """Return the longest election timeout that a node has stretched by a factor of at least `NOTICED`, if any."""
     stretches = []
     for node_frame in frame.nodes:
         snapshot = node_frame.snapshot

@@ -1,4 +1,7 @@
-"""What a sweep has measured. The supervisor runs it (`cluster.emulator.supervisor.sweeper`), and frames carry it."""
+"""What a sweep has measured. The supervisor runs it (`cluster.emulator.supervisor.sweeper`), and frames carry it.
+
+A *sweep* measures the cluster at several values of one *knob*, which is a setting that can change while the cluster runs.
+"""
 
 from dataclasses import asdict, dataclass
 from typing import Any, Final, Literal, NamedTuple, get_args
@@ -102,14 +105,14 @@ class Sweep:
 
     @property
     def machine(self) -> MachineLoad | None:
-        """The load of the machine, at the value at which it was worst."""
+        """The machine's mean load at the knob value where that load casts the most doubt on the results."""
         return worst_load(
             mean_load(turn.machine for turn in self._turns_at(value)) for value in self.values
         )
 
     @property
     def is_emulated(self) -> bool:
-        """Whether any run used emulated hardware."""
+        """Whether any run used emulated hardware. Only then is `MachineLoad.behind` measured."""
         return any(turn.machine and turn.machine.behind is not None for turn in self.turns)
 
     @property
@@ -123,12 +126,13 @@ class Sweep:
 
     @property
     def unsteady(self) -> str:
-        """Say how many runs never reached a steady state; empty if there are none."""
-        if values := [turn.value for turn in self.turns if turn.is_overloaded]:
-            where = f"in {len(values)} of {len(self.turns)} runs"
+        """A warning about the runs that were overloaded, or else about those whose rate did not settle; empty if none."""
+        if overloaded := [turn.value for turn in self.turns if turn.is_overloaded]:
+            where = f"in {len(overloaded)} of {len(self.turns)} runs"
             if self.knob == "rate":
-                where = f"at {', '.join(f'{rate:g}/s' for rate in dict.fromkeys(values))}"
+                where = f"at {', '.join(f'{rate:g}/s' for rate in dict.fromkeys(overloaded))}"
             return f"overloaded {where}"
+        # None means that steadiness was not checked.
         count = sum(turn.is_steady is False for turn in self.turns)
         return f"the rate was not steady in {count} of {len(self.turns)} runs" if count else ""
 
@@ -141,6 +145,7 @@ class Sweep:
         is_brief = len(self.turns) < ROUNDS * len(self.values)
         machine = self.machine
         is_disturbed = machine is not None and machine.is_disturbed
+        # Few or disturbed runs are noisy, so a difference must be larger to count.
         least_factor = SURE if is_brief or is_disturbed else SAME
         points = []
         for index, (value, spread) in enumerate(zip(self.values, spreads, strict=True)):
@@ -150,7 +155,7 @@ class Sweep:
 
     @property
     def is_of_open_loop(self) -> bool:
-        """Whether it raises the rate of Poisson arrivals. Then its result is latency against throughput."""
+        """Whether the sweep varies the rate of Poisson arrivals. Then its result is a curve of latency against throughput."""
         return self.knob == "rate" and self.knobs.arrivals == "poisson"
 
     def throughputs(self) -> list[float | None]:

@@ -1,6 +1,7 @@
 """The one alphabet: a sign and a word for each state of a node, and a sign for each kind of event.
 
-A node's *standing* is its state as shown: a sign, a word and a colour.
+A node's *standing* is its state as shown: a sign, a word and a colour. An *obstacle* is what keeps a running node
+from voting or storing entries. A *late* node has an old status but may still work; a *silent* one probably does not.
 
 Status tables, the dashboard and replays take their signs from here. A word in capitals is a state that is
 not normal. Every sign has one ASCII character that replaces it where only ASCII can be shown, and in the
@@ -32,10 +33,10 @@ BRAILLE: Final = 0x2800
 
 
 def _slope(bits: int) -> str:
-    """Return the ASCII character that is most like a piece of a line in Braille dots."""
+    """Return the ASCII character that best replaces a Braille cell of a line chart. Each of the `bits` is one dot."""
     if bits.bit_count() == 1:
         return " "
-    has_upper_dot = bits & 0b00011011
+    has_upper_dot = bits & 0b00011011  # the dots of the top two rows
     has_lower_dot = bits & 0b11100100
     if bits.bit_count() > 2:
         return ":"
@@ -82,10 +83,10 @@ class Standing(NamedTuple):
 
     @property
     def role(self) -> str:
-        """One of Raft's three roles. A node that reports none has the state of its process, such as KILLED."""
-        if self.word == "DEPOSED":
+        """The Raft role behind this standing. Without one, it is the standing's own word, such as KILLED or running."""
+        if self.word == "DEPOSED":  # lower case, unlike the LEADER of the newest term
             return "leader"
-        if self.word == RUNNING.word:
+        if self.word == RUNNING.word:  # it has a follower's sign, but no role
             return self.word
         return _ROLE_OF_SIGN.get(self.sign, self.word)
 
@@ -187,7 +188,7 @@ def event_sign(kind: str) -> tuple[str, str]:
 
 
 def process_standing(process: ProcessTruth) -> Standing:
-    """Return the standing of a process that does not run. Red is for faults."""
+    """Return the standing of a process that does not run. A planned stop gets the colour of a start, not that of a fault."""
     standing = PROCESSES[process.state]
     return standing._replace(style="starting") if process.planned else standing
 
@@ -217,7 +218,7 @@ def votes_needed(votes: int, quorum: int, room: int = 80) -> str:
 
 
 def why_leader_unknown(frame: ClusterFrame, group: int) -> str:
-    """Say whose late status hides the leader; empty if it is known, or if there is none."""
+    """Return an error text if the leader is unknown only because some statuses are late; otherwise an empty text."""
     if not frame.is_leader_unknown(group):
         return ""
     names = frame.names.join(frame.late(group), ", ")
@@ -230,7 +231,10 @@ def in_term(term: int) -> str:
 
 
 def has_roles(frame: ClusterFrame) -> bool:
-    """Tell whether leaders and quorums mean something. A user's program shows that in a status or its messages."""
+    """Tell whether the cluster has leaders and quorums at all.
+
+    raftdeck's own nodes always do. Other nodes do once one has shown a role, or if their recipe can find the leader.
+    """
     return frame.kind.runs_raft or any(
         node_frame.group() or (node_frame.server and node_frame.server.has_roles)
         for node_frame in frame.nodes
@@ -265,13 +269,13 @@ def why_no_roles(frame: ClusterFrame) -> str:
 
 
 def highest(frame: ClusterFrame, figure: str, group: int) -> int | None:
-    """Return the highest term or commit index of the living nodes; None if none reports one."""
+    """Return the highest value of a group's field, such as "term", among the living nodes; None if none reports it."""
     values = (node_frame.figure(figure, group) for node_frame in frame.nodes if node_frame.snapshot)
     return max((value for value in values if value is not None), default=None)
 
 
 def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
-    """Return the state of every node in a group: first by its process, then by its own status."""
+    """Return the sign, word and colour with which each node is shown in a group, by node number."""
     by_node: dict[int, Standing] = {}
     if len(frame.parts) > 1:
         for part_frame in frame.by_part():
@@ -283,6 +287,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
         if not frame.kind.runs_raft and node_frame.fresh and node_frame.group(group) is None:
             by_node[node_frame.node] = _without_role(node_frame)
         else:
+            # A sharded server has several leaders. Each is its own leader, so that none is shown as deposed.
             its_leader = node_frame.node if node_frame.node in leaders else leader
             by_node[node_frame.node] = _standing(
                 node_frame, group, its_leader, frame.obstacle(node_frame.node, group)
@@ -296,6 +301,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
             by_node[node] = ROLES["leader"]._replace(word=word)
         else:
             by_node[node] = Standing("?", word, "stale")
+    # A late node may lead, so "NO LEADER" would claim too much.
     if frame.is_leader_unknown(group):
         for node, standing in by_node.items():
             if standing.word == _NO_LEADER:
@@ -304,7 +310,8 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
 
 
 def _without_role(node_frame: NodeFrame) -> Standing:
-    """Return the standing of a running program or server that reports no role."""
+    """Return the standing of a running node that reports no role: running, not ready, silent or starting."""
+    # A user's program, or a ready server without roles, is not expected to report one.
     if node_frame.server is None or (node_frame.server.ready and not node_frame.server.has_roles):
         return RUNNING
     if node_frame.server.is_failing:
@@ -313,7 +320,7 @@ def _without_role(node_frame: NodeFrame) -> Standing:
 
 
 def has_started(server: ServerSnapshot) -> bool:
-    """Tell whether a server has been ready since its start. Older recordings have only `ready`."""
+    """Tell whether a server has been ready at least once since its start. Older recordings lack `ready_ns`."""
     return server.ready or bool(server.ready_ns)
 
 
@@ -330,6 +337,7 @@ def _standing(
     state = node_frame.group(group)
     if state is None:
         return Standing("–", "no group", "dim")
+    # Some real servers never say whom they follow. That must not be shown as "NO CONTACT".
     if state.role == "follower" and leader is not None and not node_frame.knows("leader"):
         return ROLES[state.role]
     return _role(node_frame.node, state, leader, obstacle)
@@ -353,4 +361,5 @@ def _role(
         return Standing(warning.sign or role.sign, warning.word, warning.style)
     if state.role != "follower" or state.leader:
         return role
+    # A follower that knows no leader: either there is none, or this node has not heard from it.
     return Standing(role.sign, _NO_LEADER if leader is None else "NO CONTACT", "warn")

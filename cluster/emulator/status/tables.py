@@ -1,4 +1,8 @@
-"""Frames as plain text: the table of `raftdeck status`. Pure; colours nothing."""
+"""Frames as plain text: the table of `raftdeck status`. Pure; colours nothing.
+
+An *obstacle* is what keeps a running node from voting or storing entries. The *load* is the cluster's built-in load
+generator. A *real server* is a third-party system, such as etcd. `declared` has the definitions of the columns.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -66,7 +70,7 @@ def aligned(
 
 
 def missing_brokers(frame: ClusterFrame) -> list[str]:
-    """Name the silent and the fenced brokers."""
+    """Return lines that name the Kafka brokers that do not renew their session (silent) or have none (fenced)."""
     if (sessions := frame.brokers) is None:
         return []
     fenced = tuple(
@@ -77,12 +81,12 @@ def missing_brokers(frame: ClusterFrame) -> list[str]:
 
 
 def headline(frame: ClusterFrame, group: int = 0) -> str:
-    """Return one line about the whole cluster."""
+    """Return the first line of `raftdeck status`: the cluster's health and leader, followed by any warnings."""
     leader = frame.leader(group)
     nodes = len(frame.nodes)
     state = None if leader is None else frame.node(leader).group(group)
     total = counted(nodes, "node")
-    if not is_plain(frame):
+    if not is_plain(frame):  # several parts or leaders
         text = summary(frame)
     elif not has_roles(frame):
         text = f"{sum(node_frame.fresh for node_frame in frame.nodes)} of {total} up, {why_no_roles(frame)}"
@@ -105,6 +109,7 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         deciding = frame.deciding(group)
         needed = frame.quorum(group)
         among = f"{needed} of {frame.names.join(deciding, ' ')}"
+        # Name the voters unless all nodes vote.
         which = counted(needed, "node") if len(deciding) == nodes else among
         verb = "is" if needed == 1 else "are"
         text += f"; NO QUORUM: {which} {verb} needed"
@@ -132,7 +137,10 @@ def stopped_partitions(frame: ClusterFrame) -> int:
 
 
 def commit_delay_note(frame: ClusterFrame) -> str:
-    """Return words to put after the sync policy if the commit delay gathers writers now; else nothing."""
+    """Return ", gathers 8 writers" while the leaders delay batches to collect several writers; otherwise "".
+
+    The text follows the name of the sync policy.
+    """
     snapshots = [
         node_frame.snapshot
         for node_frame in frame.nodes
@@ -145,11 +153,11 @@ def commit_delay_note(frame: ClusterFrame) -> str:
 def knob_lines(
     knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind, policy_note: str = ""
 ) -> list[str]:
-    """Name the sync policy in force, and say what the cluster's own load does."""
+    """Return the status lines about the sync policy, the leader region and the load. `policy_note` follows the policy."""
     if knobs is None:
         return []
     lines = []
-    if "sync" in kind.knobs:
+    if "sync" in kind.knobs:  # only some kinds of node have a sync policy
         slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
         risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
         lines.append(f"sync policy: {knobs.policy}{policy_note}{slower}{risk}")
@@ -170,6 +178,7 @@ def _load_line(knobs: Knobs, load: LoadFigures) -> str:
         state = f"{load.writes_per_s:,.0f} writes/s"
         if load.p50_ms is not None:
             state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
+        # With large values, the load runs fewer writers than the knob asks for.
         if 0 < load.writers < knobs.writers and not knobs.is_poisson:
             state += f", only {counted(load.writers, 'writer')} at this value size"
         if load.is_overloaded:
@@ -195,7 +204,7 @@ def _region_line(load: RegionLoad) -> str:
 
 
 def obstacles(frame: ClusterFrame) -> list[str]:
-    """Say of each unhealthy node what keeps it from its work."""
+    """Return one line for each node that has an obstacle in group 0, such as "n2 waits for a snapshot"."""
     lines = []
     for node_frame in frame.nodes:
         obstacle = frame.obstacle(node_frame.node)
@@ -203,7 +212,7 @@ def obstacles(frame: ClusterFrame) -> list[str]:
             continue
         name = frame.names(node_frame.node)
         if obstacle in (Obstacle.NO_PROGRESS, Obstacle.NO_RECORDS):
-            name += ":"  # their texts are whole sentences
+            name += ":"  # these two texts do not have the node as their subject
         lines.append(f"{name} {obstacle_text(frame, node_frame.node)}{fetched(node_frame)}")
     return lines
 
@@ -219,38 +228,39 @@ def lost_quorum(frame: ClusterFrame) -> str | None:
     ]
     if len(up) >= needed:
         return None
-    away = [
+    absent_voters = [
         node_frame
         for node_frame in listed(frame)
         if node_frame.node in voters and node_frame.node not in up
     ]
     states = ", ".join(
-        f"{frame.names(node_frame.node)} {node_frame.process.state.value}" for node_frame in away
+        f"{frame.names(node_frame.node)} {node_frame.process.state.value}"
+        for node_frame in absent_voters
     )
     return (
         f"the quorum is lost: {len(up)} of {counted(len(voters), 'node')} running, {needed} needed"
-        f" ({states}); {advice(frame, away, needed - len(up))}"
+        f" ({states}); {advice(frame, absent_voters, needed - len(up))}"
     )
 
 
 def _compression_note(frame: ClusterFrame) -> str:
-    """Return the effect of compression on the batches of all leaders; nothing if it is off."""
+    """Return the end of the headline that says how well the leaders' batches compress; "" if compression is off."""
     counters = [
         node_frame.snapshot.compression
         for node_frame in frame.nodes
         if node_frame.snapshot is not None
     ]
     codecs = sorted({counter.codec for counter in counters} - {"none"})
-    before = sum(counter.bytes_in for counter in counters)
+    raw_bytes = sum(counter.bytes_in for counter in counters)
     if not codecs:
         return ""
-    if not before:
+    if not raw_bytes:
         return f"; {codecs[0]}: nothing compressed yet"
-    after = sum(counter.bytes_out for counter in counters)
+    compressed_bytes = sum(counter.bytes_out for counter in counters)
     milliseconds = sum(counter.compress_ns for counter in counters) / 1e6
     return (
-        f"; {codecs[0]}: {before / 1e6:.1f} MB of batches stored as {after / 1e6:.1f}"
-        f" ({after / before:.0%}) in {milliseconds:.0f} ms"
+        f"; {codecs[0]}: {raw_bytes / 1e6:.1f} MB of batches stored as {compressed_bytes / 1e6:.1f}"
+        f" ({compressed_bytes / raw_bytes:.0%}) in {milliseconds:.0f} ms"
     )
 
 
@@ -296,7 +306,7 @@ def _absent_columns(frame: ClusterFrame) -> set[Column]:
         declared.DISK_USE: any(hardware.disks.values()),
         declared.CARD_USE: any(hardware.cards.values()),
     }
-    if frame.kind.is_polled:
+    if frame.kind.is_polled:  # a real server
         has_writes = reports_wal(frame) or frame.has_watched_disks
         is_there |= {
             declared.ROLE: reports_roles(frame),
@@ -312,7 +322,10 @@ def _absent_columns(frame: ClusterFrame) -> set[Column]:
 
 
 def leader_row(frame: ClusterFrame, group: int) -> dict[str, Any]:
-    """Return a group's leader and what it reports. If it is late, the others know the commit index. None is unknown."""
+    """Return a group's leader with its term, commit index and quiescence, for JSON and tables. None is unknown.
+
+    If the leader's status is late, the commit index comes from the other nodes.
+    """
     leader = frame.leader(group)
     term = commit = quiescent = None
     if leader is not None:
@@ -359,9 +372,11 @@ def _row(reading: Reading, note: str) -> dict[Column, str]:
     """Return the text of each column for one node. `note` stands beside its role."""
     frame, node_frame, group = reading
     row = {column: column.text(reading) for column in _NUMBERS}
-    if node_frame.group(group) is None:  # `figure_lines` has the last report of a dead node
+    # Do not show a dead node's last term and indexes as if they were current.
+    if node_frame.group(group) is None:
         row |= dict.fromkeys(_OF_GROUP, UNKNOWN)
-    if frame.late_ms(node_frame) or not node_frame.fresh:  # its index is from another moment
+    # An older status cannot be compared with the leader's, so how far it is behind is unknown.
+    if frame.late_ms(node_frame) or not node_frame.fresh:
         row[declared.BEHIND] = UNKNOWN
     return row | {
         declared.NODE: frame.names(node_frame.node),
@@ -375,11 +390,13 @@ def _row(reading: Reading, note: str) -> dict[Column, str]:
 def _remarks(reading: Reading) -> Iterator[str]:
     """Yield the remarks that follow the state of a node's process, such as its obstacle or its host."""
     frame, node_frame, group = reading
+    # NOT_READY is left out, because `_process` already shows it as the state.
     if (obstacle := frame.obstacle(node_frame.node, group)) and obstacle is not Obstacle.NOT_READY:
         yield f"{obstacle_text(frame, node_frame.node, group)}{fetched(node_frame)}"
     if node_frame.fresh and node_frame.snapshot and node_frame.snapshot.snapshot_problem:
         yield node_frame.snapshot.snapshot_problem
     if node_frame.server and node_frame.server.bypasses:
+        # Its connections that go around the fault proxy. The first one serves as an example.
         yield node_frame.server.bypasses[0]
     if late_ms := frame.late_ms(node_frame):
         yield f"reported {late_ms / 1000:.1f} s before the others"
@@ -388,7 +405,7 @@ def _remarks(reading: Reading) -> Iterator[str]:
 
 
 def fetched(node_frame: NodeFrame) -> str:
-    """Say how much of a snapshot has arrived, while a node gets one."""
+    """Return a text such as " (40% of 12 MB received)" while a node fetches a Raft snapshot; otherwise ""."""
     snapshot = node_frame.snapshot
     if snapshot is None or not snapshot.fetch_size:
         return ""
@@ -396,12 +413,13 @@ def fetched(node_frame: NodeFrame) -> str:
 
 
 def _role(reading: Reading, note: str) -> str:
-    """Return the role with its notes. The column of the process explains an obstacle."""
+    """Return the ROLE cell: the node's role, with `note` and a candidate's votes in parentheses. "?" marks an old status."""
     frame, node_frame, group = reading
     if (state := node_frame.group(group)) is None:
         return UNKNOWN
     if not node_frame.fresh:
         return f"{ROLES[state.role].title}?"
+    # The PROCESS cell explains an obstacle, so the note would repeat it.
     note = "" if frame.obstacle(node_frame.node, group) else note
     notes = ", ".join(filter(None, (note, votes_note(reading))))
     title = ROLES[state.role].title
@@ -409,10 +427,10 @@ def _role(reading: Reading, note: str) -> str:
 
 
 def _process(reading: Reading) -> str:
-    """Return the state of a node's process, with its cause or problem."""
+    """Return the start of the PROCESS cell: whether the node runs, with the cause of its end or a server's problem."""
     frame, node_frame, group = reading
     process = node_frame.process
-    if process.state in PROCESSES:
+    if process.state in PROCESSES:  # every state but RUNNING
         state = str(PROCESSES[process.state])
         why = ending(process)
         return f"{state} ({why})" if why else state

@@ -21,8 +21,8 @@ def groups_with(
 ) -> set[int]:
     """Return the groups whose membership change to exactly these voters and permanent learners is complete.
 
-    One of the voters must report the membership as settled, and a majority of them must be in its
-    term. `rows` has what each node says about its groups.
+    One of the voters must lead and report this membership as committed (`settled`). A majority of the voters must be
+    in its term, which rules out a deposed leader. `rows` has each node's group states.
     """
     voters_in_term = Counter((row.group, row.term) for node in voters for row in rows.get(node, ()))
     return {

@@ -11,6 +11,8 @@ node. Each step of the path is the difference of two noted times, and belongs to
 
 A message also lies in a local socket while its reader is busy. So the shortest round trip that was ever seen counts as
 the network's, and a longer one as waiting for the CPU. Only round trips are used, so hosts need no common clock.
+
+A *trace* has the times of one write on one node, and a *hop* those of its message to one peer.
 """
 
 from collections.abc import Mapping, Sequence
@@ -51,14 +53,14 @@ class WriteTime:
 
     @property
     def verdict(self) -> str:
-        """Name the bottleneck: "fsync, 81 % of the time", or "fsync; writes queue for it"."""
+        """The bottleneck in words, such as "fsync, 81 % of the time" or "fsync; writes queue for it"."""
         name = _CAUSES.get(self.bottleneck, self.bottleneck)
+        # The batch wait is the only bottleneck that is not one of the four parts.
         bottleneck_ms = self.parts.get(name, self.batch_wait_ms)
         if self.queue_ms - self.batch_wait_ms > bottleneck_ms:
             return f"{name}; writes queue for it"
-        if name == "CPU" and bottleneck_ms < max(
-            self.network_ms, self.fsync_ms
-        ):  # on emulated hardware
+        # On emulated hardware, a busy CPU can be the bottleneck although its delay is measured as network or fsync.
+        if name == "CPU" and bottleneck_ms < max(self.network_ms, self.fsync_ms):
             return "CPU; it prolongs the other parts"
         return f"{name}, {100 * bottleneck_ms / (sum(self.parts.values()) or 1):.0f} % of the time"
 
@@ -72,6 +74,7 @@ class WriteTime:
 
 def milliseconds(value: float) -> str:
     """Format a time with about two significant digits, without the unit."""
+    # The limits are the values that round to 10, 0 and 1.
     if value >= 9.95 or value < 0.005:
         return f"{value:.0f}"
     return f"{value:.1f}" if value >= 0.995 else f"{value:.2f}"
@@ -106,35 +109,38 @@ class Path:
 
     def add_log(self, trace: Trace) -> None:
         """Add the time that a write spent in one node's log: waiting for the disk, for its batch, and in the sync."""
+        # The log got the write at `queued`, finished the earlier writes at `disk_free`, and made it durable at `stored`.
         fsync = min(trace.fsync_ns, trace.stored - trace.disk_free)
         before_sync = trace.stored - trace.disk_free - fsync
         self.disk_queue += trace.disk_free - trace.queued
         self.fsync += fsync
-        if trace.gathers:
+        if trace.gathers:  # the sync policy lets a batch wait for more writes
             self.batch_wait += before_sync
         else:
             self.cpu += before_sync
 
     def add_follower(self, leader: Trace, node: int, follower: Trace) -> None:
-        """Add the time of a write's copy on follower `node`: the way there, its log, and the answer's way back."""
+        """Add the time that a write needs via follower `node`: the leader's Append, the follower's log, and its reply."""
+        # A message is `handed` to the transport, and has `left` once it is in the socket.
         append = leader.hops[node]
         reply = max(follower.hops.values(), key=lambda hop: hop.left)
-        if append.has_waited:
+        if append.has_waited:  # too many entries were under way to this follower
             self.queue += append.handed - leader.queued
         else:
             self.cpu += append.handed - leader.queued
         self.add_log(follower)
         self.cpu += follower.queued - follower.received + reply.handed - follower.stored
         for hop in (append, reply):
-            if hop.was_delayed:
+            if hop.was_delayed:  # by a fault or a slow link
                 self.network += hop.left - hop.handed
             else:
                 self.cpu += hop.left - hop.handed
+        # The time in the sockets, there and back. An offset between the two clocks cancels out in this sum.
         socket_ns = max(0, follower.received - append.left + append.answered - reply.left)
-        if append.is_far or reply.is_far:
+        if append.is_far or reply.is_far:  # not just a local socket
             self.network += socket_ns
         else:
-            self.peer_socket = socket_ns
+            self.peer_socket = socket_ns  # `typical` splits it into network and CPU
 
     def add_client(self, leader: Trace, times: ClientTimes) -> None:
         """Add the time at the client, and between the client and the leader."""
@@ -145,7 +151,8 @@ class Path:
 
 
 def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
-    """Follow a write from its arrival at the leader to the reply. None if a trace on its way is missing."""
+    """Split a write's time, from its arrival at the leader to the reply, into steps. None if a trace is missing."""
+    # A copy is the time at which the leader knew that a node had stored the write, and that node.
     own_copy = [(leader.stored, 0)] if leader.stored else []  # node 0 stands for the leader
     follower_copies = [(hop.answered, node) for node, hop in leader.hops.items() if hop.answered]
     copies = sorted(own_copy + follower_copies)
@@ -153,9 +160,9 @@ def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
         return None
     # The path leads through the last copy that the commit needed.
     needed = [copies[leader.quorum - 1]]
-    if leader.needs_own_copy:
+    if leader.needs_own_copy:  # an engine on disk applies only what the leader itself has stored
         needed += own_copy
-    committed, node = max(needed)
+    committed_ns, node = max(needed)
     path = Path(leader.replied - leader.arrived)
     if node == 0:
         path.add_log(leader)
@@ -163,7 +170,7 @@ def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
         path.add_follower(leader, node, followers[node])
     else:
         return None
-    path.cpu += leader.applied - committed
+    path.cpu += leader.applied - committed_ns
     # A backlog spreads a request over several batches, and the reply waits for the last one.
     before_and_after = leader.queued - leader.arrived + leader.replied - leader.applied
     if leader.was_held:
@@ -180,7 +187,7 @@ class Sockets(NamedTuple):
     client: float = LOCAL_TRIP_NS_MAX
 
     def after(self, path: Path) -> Sockets:
-        """Return the shortest round trips, with those of one more write taken into account."""
+        """Return the shortest round trips, lowered to those of `path` where these are shorter."""
         return Sockets(
             min(self.peer, path.peer_socket or self.peer),
             min(self.client, path.client_socket or self.client),
@@ -196,12 +203,14 @@ def typical(paths: Sequence[Path], shortest: Sockets) -> WriteTime:
     """
     third = len(paths) // 3
     middle = sorted(paths, key=lambda path: path.latency)[third : len(paths) - third]
+    # Each round trip through a local socket, paired with the shortest one ever seen.
     trips = [(path.peer_socket or 0, shortest.peer) for path in middle]
     trips += [(path.client_socket or 0, shortest.client) for path in middle]
 
     def mean_ms(total_ns: float) -> float:
         return round(max(0, total_ns) / len(middle) / 1e6, 3)
 
+    # To find the bottleneck, the wait for a busy disk counts as fsync. `queue_ms` shows it as queue.
     causes = {
         "fsync": sum(path.fsync + path.disk_queue for path in middle),
         "network": sum(path.network for path in middle) + sum(map(min, trips)),

@@ -15,7 +15,7 @@ from cluster.emulator.supervisor.write_times import WriteTimes
 
 @dataclass(slots=True, kw_only=True)
 class FrameAnnotator:
-    """Main thread."""
+    """Completes each frame with the supervisor's own state. Used only on the main thread."""
 
     tuning: Tuning
     load: OwnLoad
@@ -24,9 +24,14 @@ class FrameAnnotator:
     machine: MachineMeter
     events: EventLog
     _stretch_reported_ms: int = field(default=0, init=False)
+    """The stretched election timeout that the last event named; 0 if none was reported."""
 
     def annotate(self, frame: ClusterFrame) -> ClusterFrame:
-        """Return the frame with these additions."""
+        """Return the frame with the knobs, the load's metrics, the sweep, the write times and the machine's load.
+
+        The machine's load is measured only while the cluster takes writes. This call also reports a stretched
+        election timeout.
+        """
         self._report_stretch(frame)
         knobs = self.tuning.shown_knobs
         has_writes = knobs.load or any(
@@ -42,13 +47,18 @@ class FrameAnnotator:
         )
 
     def _report_stretch(self, frame: ClusterFrame) -> None:
-        """Add an event when a short timeout that the user has chosen is stretched, and again when that doubles."""
+        """Add an event when a busy node raises ("stretches") a short election timeout that the user has set.
+
+        The event is repeated only when the raised timeout has doubled.
+        """
         knobs = self.tuning.knobs
+        # The timers are being changed, or stretching is off. Report the next stretch as a new one.
         if self.tuning.is_changing_pace or not knobs.stretch:
             self._stretch_reported_ms = 0
         elif (
             (stretch := stretch_of(frame))
             and stretch.overrules_user
+            # The node's status may still be from before the last change of the timeout.
             and stretch.set_ms == knobs.election_ms_min
             and stretch.used_ms >= 2 * self._stretch_reported_ms
         ):

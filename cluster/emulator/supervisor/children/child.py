@@ -20,10 +20,11 @@ class Child:
     def __init__(self, pid: int, stderr: int = -1) -> None:
         self.pid = pid
         self.returncode: int | None = None
-        """Once it is reaped: its exit code, or the signal below zero."""
+        """None until the child is reaped. Then its exit code, or the negated number of the signal that killed it."""
         self.stderr = stderr
-        """Our end of its stderr, if that is a pipe and still open. It does not block."""
+        """Our non-blocking end of the pipe that is the child's stderr; -1 if there is none, or it is closed."""
         self._last_output = b""
+        """The end of the child's stderr, from which `describe_end` takes the cause."""
 
     def poll(self) -> int | None:
         """Reap the child if it has ended. Return `returncode`."""
@@ -33,13 +34,13 @@ class Child:
     def send_signal(self, number: int) -> None:
         """Send a signal, unless the child has ended."""
         if self.returncode is None:
-            with contextlib.suppress(ProcessLookupError):  # some systems say so of a zombie
+            with contextlib.suppress(ProcessLookupError):  # some systems raise it for a zombie
                 os.kill(self.pid, number)
 
     def end(self) -> None:
         """Kill the child, and wait for its end."""
         self.send_signal(signal.SIGKILL)
-        self._reap(0)
+        self._reap(0)  # without WNOHANG, this blocks
 
     def record_end(self, code: int) -> None:
         """Store the exit code of the reaped child, and read the rest of its stderr."""
@@ -48,7 +49,7 @@ class Child:
         self._close_stderr()
 
     def copy_stderr(self) -> None:
-        """Copy the child's pending stderr to ours, and keep its end for `describe_end`."""
+        """Copy the child's pending stderr to ours, and keep the last bytes for `describe_end`."""
         if self.stderr < 0:
             return
         with contextlib.suppress(OSError):  # nothing is pending, or the disk is full
@@ -61,7 +62,7 @@ class Child:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the child has ended with an error of its own, and not by somebody's request."""
+        """Whether the child has ended with an error. SIGKILL and SIGTERM do not count, because somebody asked for those."""
         return self.returncode not in (None, 0, -signal.SIGKILL, -signal.SIGTERM)
 
     def describe_end(self) -> str:
@@ -69,6 +70,7 @@ class Child:
         assert self.returncode is not None
         code = self.returncode
         how = f"ended with signal {-code}" if code < 0 else f"ended with exit {code}"
+        # After SIGKILL or SIGTERM, the last output has nothing to do with the end.
         cause = cause_in(self._last_output) if code >= 0 or self.has_failed else ""
         return f"{how}: {cause}" if cause else how
 
@@ -87,8 +89,8 @@ class Child:
 
 
 def cause_in(stderr: bytes) -> str:
-    """Return the exception of the last traceback as one line; without a traceback, the last line."""
+    """Return the likely cause of a crash as one line: the exception of the last traceback, or else the last line."""
     text = stderr.decode(errors="replace").strip()
-    frames = _BEFORE_EXCEPTION.match(text)
-    cause = text[frames.end() :] if frames else text.rpartition("\n")[2]
+    traceback_frames = _BEFORE_EXCEPTION.match(text)
+    cause = text[traceback_frames.end() :] if traceback_frames else text.rpartition("\n")[2]
     return " ".join(cause.split())[:_CAUSE_CHARACTERS_MAX]

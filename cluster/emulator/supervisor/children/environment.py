@@ -10,11 +10,10 @@ from wal.common.installation import IMPORT_ROOT
 
 
 def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
-    """Return an environment in which `python -P -m` finds the packages of this process.
+    """Return the environment for a child that runs `python -P -m MODULE`, so that it finds raftdeck's packages.
 
-    `paths` come first in the search. In a checkout that is not installed, Python finds the packages
-    through the current directory only; a child has another one, and `-P` ignores it. The environment
-    has no PYTHONOPTIMIZE, because it removes assertions, and a node refuses to start without them
+    PYTHONPATH gets `paths` first. If raftdeck runs from a checkout, it also gets the checkout's root, because `-P`
+    ignores the current directory. PYTHONOPTIMIZE is removed, because a node refuses to start without assertions
     (`node.process.assertions`).
     """
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib")}
@@ -22,7 +21,8 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     if IMPORT_ROOT not in installed:
         search.append(str(IMPORT_ROOT))
     environment = {name: text for name, text in os.environ.items() if name != "PYTHONOPTIMIZE"}
-    environment.pop(REGION_VARIABLE, None)  # the load is in the cluster's client region
+    # The load generator must use the cluster's client region, not a region that the user's shell names.
+    environment.pop(REGION_VARIABLE, None)
     if inherited := environment.get("PYTHONPATH"):
         search += [entry for entry in inherited.split(os.pathsep) if entry not in search]
     if search:

@@ -56,17 +56,23 @@ class Launch(msgspec.Struct, frozen=True):
 
 
 def serve(requests: socket.socket, supervisor: int, run_dir: Path, loaded: str) -> NoReturn:
-    """Turn a child of the supervisor into a forker. `ps` shows `run_dir` and the module that it has `loaded`."""
+    """Run this fork of the supervisor as the forker: start a process for each `Launch` on `requests`, until that closes.
+
+    `supervisor` is the supervisor's pid. `run_dir` and `loaded`, the preloaded module, only label the process in
+    `ps`.
+    """
     try:
-        if die_with_parent(supervisor):
+        if die_with_parent(supervisor):  # false if the supervisor has ended already
             raise_descriptor_limit()
             devnull = os.open(os.devnull, os.O_RDWR)
+            # Drop all descriptors that were inherited from the supervisor. The request socket becomes number 3.
             _keep_only({0: devnull, 1: devnull, 2: devnull, 3: requests.detach()})
             show_command(["raftdeck-forker", str(run_dir), loaded])
             os.chdir("/")
             gc.enable()  # it was off while the code was loaded
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
-                signal.signal(number, signal.SIG_DFL)  # `nohup` and `&` ignore some
+                # Children would inherit the signals that `nohup` or a shell's `&` has set to be ignored.
+                signal.signal(number, signal.SIG_DFL)
             _fork_on_request(socket.socket(fileno=3), supervisor)
     finally:
         os._exit(1)
@@ -79,7 +85,7 @@ def _fork_on_request(requests: socket.socket, supervisor: int) -> None:
     """
     while True:
         request, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, _DESCRIPTORS_MAX)
-        if not request:
+        if not request:  # the supervisor has closed the socket
             return
         # The forker closes this pipe when the middle process is gone. The child then has its new parent.
         adoption_read, adoption_write = os.pipe()
@@ -88,8 +94,9 @@ def _fork_on_request(requests: socket.socket, supervisor: int) -> None:
             requests.close()
             os.close(adoption_write)
             if os.fork() == 0:
-                os.read(adoption_read, 1)
-                if die_with_parent(supervisor):  # before anybody knows its pid, and can freeze it
+                os.read(adoption_read, 1)  # blocks until the supervisor has adopted this child
+                # Arrange this before the pid is sent, because from then on a fault may freeze the child.
+                if die_with_parent(supervisor):
                     _become(msgspec.json.decode(request, type=Launch), *descriptors)
             return
         os.waitpid(middle_pid, 0)
@@ -98,21 +105,24 @@ def _fork_on_request(requests: socket.socket, supervisor: int) -> None:
 
 
 def _become(launch: Launch, channel: int, *descriptors: int) -> None:
-    """Turn this fork into the process of `launch`: send our pid on `channel`, and run the module if the supervisor confirms."""
+    """Turn this fork into the process of `launch`: send our pid on `channel`, and run the module if the supervisor confirms.
+
+    `descriptors` are the new stdin, stdout and stderr, followed by those of `launch.kept`.
+    """
     numbers = (0, 1, 2, *launch.kept)
     channel_number = max(numbers) + 1
     _keep_only(dict(zip(numbers, descriptors, strict=True)) | {channel_number: channel})
     os.environ.update(launch.variables)
     show_command(launch.command, launch.name)
     os.write(channel_number, b"%d" % os.getpid())
-    if os.read(channel_number, 1):
+    if os.read(channel_number, 1):  # end of file means that the supervisor has given up this start
         os.close(channel_number)
         sys.argv[1:] = launch.arguments
         _run(launch.module)
 
 
 def _run(module: str) -> NoReturn:
-    """Run a module as `python -m` does, with the same exit code. Unloading the modules would only cost time."""
+    """Run a module as `python -m` does, and exit with the same code. `os._exit` skips the interpreter's slow shutdown."""
     code = 1
     try:
         runpy.run_module(module, run_name="__main__", alter_sys=True)
@@ -120,7 +130,7 @@ def _run(module: str) -> NoReturn:
     except SystemExit as end:
         if isinstance(end.code, int | None):
             code = end.code or 0
-        else:
+        else:  # `sys.exit("message")`
             sys.stderr.write(f"{end.code}\n")
     except BaseException as error:
         sys.excepthook(type(error), error, error.__traceback__)
@@ -132,7 +142,7 @@ def _run(module: str) -> NoReturn:
 
 
 def _keep_only(descriptors: Mapping[int, int]) -> None:
-    """Give each descriptor the number that is its key, and close all others."""
+    """Renumber descriptors, given as {new number: present number}, and close all others."""
     # Copy them out of the way first. Otherwise `dup2` could overwrite one that has not moved yet.
     above = max(descriptors) + 1
     copies = {number: fcntl.fcntl(old, fcntl.F_DUPFD, above) for number, old in descriptors.items()}

@@ -40,13 +40,13 @@ def line_of(message: Order | Receipt) -> bytes:
 
 
 class Lines[T]:
-    """Decodes the messages of one direction."""
+    """Decodes a stream of JSON lines into messages of one type, however the stream is split into reads."""
 
     def __init__(self, kind: type[T]) -> None:
         self._decoder = msgspec.json.Decoder(kind)
         self._rest = b""
 
     def feed(self, received: bytes) -> list[T]:
-        """Return the messages that these bytes complete."""
+        """Take newly received bytes, and return the complete messages. An unfinished last line is kept for the next call."""
         *lines, self._rest = (self._rest + received).split(b"\n")
         return [self._decoder.decode(line) for line in lines if line]

@@ -7,6 +7,9 @@ know about gateways. A verb only waits at its end until they match (`settle`).
 A gateway is a child like any other (`cluster.services.common.gateway_process`). On Linux the supervisor keeps its port bound,
 so that the kernel gives it to nobody while the node is dead. It sends a frame only when something has changed that matters
 to a gateway.
+
+The supervisor sends a gateway *orders* on its *channel*, and the gateway confirms each with a *receipt*. An order has the
+*rules* of the active client faults, and may have a *view*: a frame of the cluster with the ports of all gateways.
 """
 
 import contextlib
@@ -53,7 +56,7 @@ EAGER_S: Final = 2.0
 
 
 class _Process:
-    """One process of a gateway."""
+    """One process of a gateway, with the supervisor's end of its channel."""
 
     def __init__(self, child: Child, channel: socket.socket, incarnation: int) -> None:
         self.child = child
@@ -61,35 +64,42 @@ class _Process:
         self.incarnation = incarnation
         """The incarnation of the node that this process serves."""
         self.listens = False
+        """Whether its last receipt said that it listens on its port."""
         self.is_stopped = False
+        """Whether we have paused it with SIGSTOP."""
         self.is_killed = False
         self.is_replaced = False
         """Whether it was killed only to make way for a new process."""
         self.view: View | None = None
         self.rules: tuple[ClientRule, ...] = ()
+        """`view` and `rules` are the last ones that were queued for it."""
         self.open_orders = 0
         """Orders without a receipt."""
         self.problem = ""
+        """Why it cannot listen, from its last receipt."""
         self.unsent = b""
+        """Encoded orders that the socket has not taken yet."""
         self.ended_unix_ns = 0
         self._receipts = Lines(Receipt)
         self._files_max: int | None = None
         self._usual_files_max = 0
+        """The limit of descriptors with which it started; 0 until that is read. `_files_max` is the one that we have set."""
 
     def receive(self, ready: Container[object]) -> None:
-        """Read all receipts that have arrived on the channel."""
+        """Read all receipts that have arrived, if the channel is among the `ready` descriptors or the process has ended."""
         has_news = self.channel.fileno() in ready or self.child.returncode is not None
+        # The loop ends when `_read` finds nothing more and raises, or finds the end of file and kills the process.
         with contextlib.suppress(BlockingIOError):
             while has_news and not self.is_killed:
                 self._read()
 
     def _read(self) -> None:
-        """Read from the channel once. Raises BlockingIOError if nothing has arrived."""
+        """Read from the channel once, and apply the receipts. Raises BlockingIOError if nothing has arrived."""
         try:
             received = self.channel.recv(1 << 16)
         except ConnectionResetError:
             received = b""
-        if not received:  # only its exit closes the channel
+        if not received:  # end of file: the process is exiting
             self.kill()
         for receipt in self._receipts.feed(received):
             self.open_orders -= 1
@@ -99,21 +109,22 @@ class _Process:
     def order(
         self, view: View | None, rules: tuple[ClientRule, ...], *, drains: bool = False
     ) -> None:
-        """Queue an `Order`."""
+        """Queue an order for `flush`. A `view` of None keeps the last one. `drains` asks it to finish pending work."""
         self.view = view or self.view
         self.rules = rules
         self.open_orders += 1
         self.unsent += line_of(Order(view, rules, drains))
 
     def flush(self) -> None:
-        """Send what the socket takes."""
+        """Send as much of the queued orders as the socket takes without blocking."""
         if self.unsent:
-            with contextlib.suppress(BlockingIOError, ConnectionError):  # `receive` sees the end
+            # A broken connection needs no handling here, because `receive` notices it too.
+            with contextlib.suppress(BlockingIOError, ConnectionError):
                 sent_bytes = self.channel.send(self.unsent)
                 self.unsent = self.unsent[sent_bytes:]
 
     def suspend(self, wanted: bool) -> None:
-        """Stop the process, or let it run."""
+        """Pause the process if `wanted`, and otherwise resume it. A signal is sent only for a change."""
         if wanted != self.is_stopped:
             self.is_stopped = wanted
             self.child.send_signal(signal.SIGSTOP if wanted else signal.SIGCONT)
@@ -129,7 +140,7 @@ class _Process:
             set_soft_limit(self.child.pid, resource.RLIMIT_NOFILE, soft or self._usual_files_max)
 
     def kill(self) -> None:
-        """End the process. The starter reaps it."""
+        """Kill the process, close its channel, and note the time of the first call. `Starter` reaps the process later."""
         self.is_killed = True
         self.child.send_signal(signal.SIGKILL)
         self.ended_unix_ns = self.ended_unix_ns or cluster_time.unix_ns()
@@ -143,11 +154,14 @@ class _Gateway:
         self.node = node
         self.port = port
         self.trap = PortTrap(run_dir, node.node)
+        """Lets a test detect that a client calls the port while the gateway is down."""
         self.reserved: socket.socket | None = None
+        """A socket that is bound to the port, so that no other program gets the port."""
         self.process: _Process | None = None
         self.is_published = False
         """Whether clients may be told its port."""
         self.awaits_forker = False
+        """Whether its start waits until the forker has loaded the gateway's code."""
         self.problem = ""
         """Why it cannot listen on its port."""
         self.failure = ""
@@ -155,18 +169,19 @@ class _Gateway:
         self.incarnation = 0
         """The incarnation of the node for which a process was last requested."""
         self.retry_at = 0.0
+        """The earliest monotonic time of the next attempt to bind the port or to start a process."""
         self.down_since_ns = 0
-        """See `cluster.services.common.gateway_process.GatewayProcess`."""
+        """The Unix time at which its last process ended, which the next process is told; 0 before the first."""
 
     def reserve(self) -> None:
-        """Bind the port, or any free one if it is 0. A failure is stored in `problem`."""
+        """Bind the port, or any free one if it is 0, so that no other program takes it. A failure is stored in `problem`."""
         reserved = socket.socket()
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             reserved.bind((HOST, self.port))
         except (OSError, OverflowError) as error:
             reserved.close()
-            self.problem = error.args[-1]
+            self.problem = error.args[-1]  # the message, without an errno
             self.retry_at = time.monotonic() + RESTART_S
         else:
             self.reserved = reserved
@@ -180,11 +195,14 @@ class _Gateway:
         return self.node.state is ProcessState.RUNNING and not listens
 
     def is_settled(self) -> bool:
-        """Tell whether the gateway is in its node's state, and has confirmed all orders. Waiting for a restart counts as settled."""
+        """Tell whether the gateway has caught up with its node: it is frozen with it, or listens and has confirmed all orders.
+
+        A gateway without a process counts as settled, unless its start only waits for the forker.
+        """
         process = self.process
         if process is None:
             return not self.awaits_forker
-        if process.is_killed:
+        if process.is_killed:  # but not reaped yet
             return False
         if self.node.state is ProcessState.FROZEN:
             return is_frozen(process.child.pid)
@@ -215,18 +233,24 @@ class _ApiGateways:
         self._events = events
         self._starter = starter
         self._module = plugins.gateway_of(api)
+        """The module that a gateway's process runs."""
         self._variables = {"GRPC_VERBOSITY": os.environ.get("GRPC_VERBOSITY", "NONE")}
+        """Additions to a gateway's environment. They silence gRPC's own log, unless the user asks for it."""
         self._view: View | None = None
         self._published = Published()
+        """What the file of ports, which clients read, says now."""
 
     def open(self) -> None:
-        """Begin to load the code, so that a gateway starts within milliseconds."""
+        """Have the gateway's code loaded in advance, so that a gateway later starts within milliseconds."""
         self._starter.preload(self._module, self._run_dir, self._variables)
 
     def step(
         self, nodes: Mapping[int, NodeProcess], frame: ClusterFrame, ready: Container[object]
     ) -> None:
-        """Give each node a gateway in the node's own state, send it the frame, and publish the ports."""
+        """Make the gateways match `nodes`: add, start, pause or end them, send them the frame, and publish their ports.
+
+        `ready` has the descriptors that are readable.
+        """
         for node in self.gateways.keys() - nodes.keys():
             self.gateways.pop(node).close()
         for node in nodes.keys() - self.gateways.keys():
@@ -236,6 +260,7 @@ class _ApiGateways:
             if gateway.reserved is None and time.monotonic() >= gateway.retry_at:
                 gateway.reserve()
         ports = {node: gateway.port for node, gateway in self.gateways.items() if gateway.reserved}
+        # `_follow` compares views by identity, so make a new one only for a change.
         if self._view is None or self._view.frame is not frame or self._view.numbers != ports:
             self._view = View(frame, ports)
         for gateway in self.gateways.values():
@@ -248,7 +273,7 @@ class _ApiGateways:
         self._publish()
 
     def _check(self, gateway: _Gateway, process: _Process, ready: Container[object]) -> None:
-        """Read a process's receipts. Kill it if its node has ended, and forget it once it is reaped."""
+        """Read a process's receipts, and kill it if its node has ended. Once it is reaped, report any unexpected end."""
         is_wanted = gateway.node.lives(process.incarnation)
         if not is_wanted and not process.is_killed:
             process.kill()
@@ -267,6 +292,7 @@ class _ApiGateways:
         has_ended_unexpectedly = is_wanted and not gateway.problem and not process.is_replaced
         if has_ended_unexpectedly:
             text = f"{_name(self.api, gateway)} {process.child.describe_end()}"
+            # Only an error before it listened counts as a failed start.
             gateway.failure = text if process.child.has_failed and not process.listens else ""
             self._add_event(gateway, f"{text}; restarting it")
 
@@ -275,6 +301,7 @@ class _ApiGateways:
 
     def _awaits_session(self, node: NodeProcess, frame: ClusterFrame) -> bool:
         """Tell whether a restarted Kafka broker must wait. As in Kafka, it serves nobody until its old session has expired."""
+        # At its first start, a node has no old session.
         if self.api != "kafka" or frame.brokers is None or node.starts <= 1:
             return False
         starts = {node_frame.node: node_frame.process.starts for node_frame in frame.nodes}
@@ -288,9 +315,10 @@ class _ApiGateways:
         gateway.awaits_forker = False
         if gateway.reserved is None:
             return
-        if not CAN_RESERVE_PORTS:
-            gateway.reserved.close()  # here, binding only served to choose a free port
+        if not CAN_RESERVE_PORTS:  # on this system, binding only served to choose a free port
+            gateway.reserved.close()
         if node.state is not ProcessState.RUNNING or self._awaits_session(node, frame):
+            # The gateway stays down for now. Clients are still told its port, as they would know a dead server's.
             gateway.is_published = True
             gateway.trap.step(gateway.port)
         elif self._starter.is_loading(self._module):
@@ -311,22 +339,25 @@ class _ApiGateways:
         ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as undo:
             undo.callback(ours.close)
+            # stdin is the channel, stdout is ours, and stderr is a pipe from which `Child` learns the cause of a crash.
             streams = (theirs.fileno(), 1, subprocess.PIPE)
             name = f"{self.api}-n{node.node}"
             launch = Launch(self._module, arguments, streams, variables=self._variables, name=name)
             child = self._starter.start(launch)
-            undo.pop_all()
+            undo.pop_all()  # it has started, so keep our end open
         ours.setblocking(False)
         return _Process(child, ours, node.starts)
 
     def _follow(self, gateway: _Gateway, process: _Process, view: View) -> None:
-        """Send a process the newest view and faults, and give it its node's suspension and limit of descriptors."""
+        """Send a live process the newest view and rules, and pause it and limit its descriptors like its node."""
         node = gateway.node
         is_frozen_node = node.state is ProcessState.FROZEN
         if is_frozen_node:
+            # It cannot report that it listens, but clients must still learn its port.
             gateway.is_published = True
-        if not process.unsent:
-            # A frozen gateway gets no views: at its thaw they would be old. It does get its faults.
+        if not process.unsent:  # do not pile up orders behind a full socket
+            # A frozen gateway gets only rules, because views would be old when it resumes. The first order must have
+            # a view, and a view is sent only once it includes the gateway's own node.
             needs_view = view is not process.view and not is_frozen_node
             if needs_view and any(node_frame.node == node.node for node_frame in view.frame.nodes):
                 process.order(view, self.rules)
@@ -355,7 +386,7 @@ class _ApiGateways:
 
 
 class Gateways:
-    """All gateways of one supervisor. Main thread."""
+    """All gateways of one supervisor, for all APIs. Used only on the main thread."""
 
     def __init__(
         self,
@@ -373,11 +404,13 @@ class Gateways:
             if spec.kind.needs_ports
         ]
         self._frame: ClusterFrame | None = None
+        """The last frame that had news for the gateways."""
         self._essentials: object = None
         """What matters to the gateways in `_frame`. It is only compared."""
         self._uptimes: dict[tuple[int, int], int] = {}
-        """By node and pid, the time of the newest status that was taken."""
+        """By node and pid, the uptime in the newest status so far. `see` recognizes an older frame by it."""
         self._eager_until = 0.0
+        """The monotonic time until which `are_eager` is true."""
 
     def open(self) -> None:
         """Prepare the start of the gateways. `step` starts them."""
@@ -391,7 +424,7 @@ class Gateways:
 
     @property
     def descriptors(self) -> set[int]:
-        """What `step` waits for."""
+        """The channels on which the supervisor's loop waits for receipts, without closed ones (number -1)."""
         processes = (gateway.process for _, gateway in self._all() if gateway.process)
         return {process.channel.fileno() for process in processes} - {-1}
 
@@ -401,10 +434,11 @@ class Gateways:
         return time.monotonic() < self._eager_until
 
     def see(self, frame: ClusterFrame) -> None:
-        """Take a frame. The gateways get it if it has news for them.
+        """Keep a frame for the next `step` if it has news for the gateways, and ask for frequent frames while more is likely.
 
-        A verb passes the newest statuses, and the regular frame after it may show an earlier instant. Such a frame
-        is passed over, or a gateway would forget a leader that it has already served with.
+        A frame with older statuses than the last one is ignored, or a gateway could forget a leader that it already
+        uses. That happens because a command passes the newest statuses, and the next regular frame may show an
+        earlier instant.
         """
         if not self._apis:
             return
@@ -423,12 +457,13 @@ class Gateways:
             self._eager_until = time.monotonic() + EAGER_S
         if has_changed:
             self._essentials = essentials
+            # Keep the orders small: send only group 0, and no events.
             self._frame = replace(frame.slimmed(1), events=())
 
     def step(self, ready: Container[object] = (), learners: Container[int] = ()) -> None:
         """Make the gateways match the nodes. `ready` has the `descriptors` that are readable.
 
-        `learners` are no brokers, so they have no Kafka gateway.
+        The nodes in `learners` are not Kafka brokers, so they get no Kafka gateway.
         """
         if self._frame is not None:
             for api_gateways in self._apis:
@@ -440,20 +475,20 @@ class Gateways:
                 api_gateways.step(nodes, self._frame, ready)
 
     def share(self, rules: Iterable[ClientRule]) -> None:
-        """Set the standing faults. A gateway that starts or thaws later gets them first. Then call `settle`."""
+        """Set the client fault rules of all gateways, also of those that start later. `settle` waits until they apply."""
         standing = tuple(rules)
         for api_gateways in self._apis:
             api_gateways.rules = standing
 
     def drain(self) -> None:
-        """Let the running gateways finish what their clients no longer wait for. Then call `settle`."""
+        """Ask the running gateways to finish background work, such as late writes. `settle` waits for that."""
         for api_gateways in self._apis:
             for process in (gateway.process for gateway in api_gateways.gateways.values()):
                 if process and process.listens and not (process.is_killed or process.is_stopped):
                     process.order(None, api_gateways.rules, drains=True)
 
     def restart(self, api: Api) -> None:
-        """Replace the processes of an API's gateways, which forget all that they knew. Then call `settle`."""
+        """Kill an API's gateways, so that `step` at once starts new ones without state. `settle` waits for them."""
         for gateway_api, gateway in self._all():
             if gateway_api == api and gateway.process is not None:
                 gateway.retry_at = 0.0
@@ -461,10 +496,13 @@ class Gateways:
                 gateway.process.kill()
 
     def settle(self) -> Generator[None, None, list[str]]:
-        """Wait until every gateway matches its node, and has its view and faults. Return those that do not."""
+        """Yield until every gateway matches its node and has confirmed its orders, for at most `SETTLE_S`.
+
+        Return an error text for each gateway that has not, and for each API whose gateway failed to start.
+        """
         deadline = time.monotonic() + SETTLE_S
-        while self._apis:
-            yield  # the loop calls `step`
+        while self._apis:  # without gateways, return at once
+            yield  # meanwhile, the supervisor's loop calls `step`
             late = [
                 _no_answer_text(api, gateway)
                 for api, gateway in self._all()
