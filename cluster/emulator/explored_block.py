@@ -21,13 +21,16 @@ type Explorer = Callable[[BlockSettings], AbstractContextManager[None]]
 
 
 class ExploredBlock:
-    """The block of `explore`, for `with` or `async with`. The latter keeps the event loop running at both ends."""
+    """Makes the context manager of `LocalCluster.explore` usable with both `with` and `async with`.
+
+    Entering and leaving it block, so `async with` does both in a thread, and the event loop keeps running.
+    """
 
     def __init__(self, block: AbstractContextManager[None]) -> None:
         self._block = block
 
     def __enter__(self) -> None:
-        __tracebackhide__ = True
+        __tracebackhide__ = True  # pytest leaves this frame out of its tracebacks
         self._block.__enter__()
 
     def __exit__(
@@ -36,11 +39,11 @@ class ExploredBlock:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        __tracebackhide__ = True
+        __tracebackhide__ = True  # pytest leaves this frame out of its tracebacks
         self._block.__exit__(kind, error, traceback)
 
     async def __aenter__(self) -> None:
-        import asyncio  # short commands do not need it
+        import asyncio  # imported late, so that short commands start faster
 
         await asyncio.to_thread(self.__enter__)
 

@@ -1,4 +1,9 @@
-"""The faults that only raftdeck's own nodes have: those of leadership, members, timers and load."""
+"""The faults that only raftdeck's own nodes have: those of leadership, members, timers and load.
+
+Each fault is a generator that the supervisor's loop advances; `yield` waits for the next pass of that loop. Setting
+`fault.stands` tells the user who asked for the fault that it is in effect. `fault.struck(n)` counts n more times that
+it took effect. A *frame* is the status of the whole cluster at one moment.
+"""
 
 import os
 import resource
@@ -19,7 +24,7 @@ BURST_WRITES: Final = 1_000
 
 
 def _lead(faults: Faults, fault: Running) -> Operation[None]:
-    """Move the leadership to the selected node. The proof counts the groups that had another leader."""
+    """Move the leadership of all groups to the selected node, and count the groups whose leader this changes."""
     frame = yield from faults.operations.fresh_frame()
     fault.notes += yield from faults.operations.on_each(faults.operations.lead, fault.nodes)
     fault.struck(sum(frame.leader(group) not in fault.nodes for group in range(frame.groups)))
@@ -37,14 +42,16 @@ def _churn(faults: Faults, fault: Running) -> Operation[None]:
     members = faults.members
 
     def change(count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
+        """Begin to add `count` nodes and to remove those in `leaving`. Return the new nodes."""
         members.check(count, leaving, fault.given)
         new_nodes = members.change(count, leaving)
-        fault.stands = True  # only now, so that the user sees a refusal of the first change
+        # Set only after the check, so that a refusal of the first change reaches the user.
+        fault.stands = True
         return new_nodes
 
     yield from churn(
         fault,
-        lambda: members.wanted,
+        lambda: members.wanted,  # the voters once all pending changes are complete
         change,
         members.until_settled,
         replayed=faults.operations.replayed,
@@ -52,7 +59,10 @@ def _churn(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _burst(faults: Faults, fault: Running) -> Operation[None]:
-    """Send compare-and-sets that never match. They fill the log and change no key."""
+    """Flood the cluster with writes until the fault ends, and count those that it accepts.
+
+    The writes are compare-and-sets that expect a random value, so they fill the log and change no key.
+    """
     from cluster.client.api import Client
     from node.kv.commands import cas
 
@@ -73,7 +83,7 @@ def _burst(faults: Faults, fault: Running) -> Operation[None]:
 
 
 class BuiltInInjector(Injector):
-    """Adds the faults of this module to those that every kind has."""
+    """Adds the faults of this module to those that every kind of node has."""
 
     procedures: ClassVar[Mapping[str, Procedure]] = {
         "lead": _lead,
@@ -85,10 +95,15 @@ class BuiltInInjector(Injector):
 
     @override
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation[None]:
-        """See `Injector`. A node whose descriptors are limited cannot open the file of rules, so the request carries them."""
+        """Wait until a node applies the current rules of network and clock faults.
+
+        A node usually reads them from a file. Under the fault `node descriptors` it cannot open one, so then the
+        request carries the rules.
+        """
         process = self._operations.processes.get(node)
         args = {}
         if process is not None and process.soft_limit(resource.RLIMIT_NOFILE) is not None:
+            # The node may run on another host, whose monotonic clock differs from ours.
             ahead_ns = process.home.clock_ahead_ns
             on_node_clock = [
                 replace(rule, from_ns=rule.from_ns + ahead_ns, until_ns=rule.until_ns + ahead_ns)

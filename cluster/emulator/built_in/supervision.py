@@ -21,5 +21,8 @@ class BuiltInSupervision(Supervision):
         run_dir: Path,
         program: NodeProgram,
     ) -> contextlib.AbstractContextManager[object]:
-        """See `Supervision`. Kafka's gateways need the cluster's timeline."""
+        """Return the context that surrounds a run of the cluster. With Kafka's gateways, it maintains the timeline.
+
+        The *timeline* is an id in the data directory. It changes when the data is restored, and not at a restart.
+        """
         return running_timeline(spec.data_dir) if spec.kafka else contextlib.nullcontext()

@@ -1,7 +1,10 @@
 """The requests and errors of etcd's and Kafka's API that a fault can name, spelt as their users know them.
 
-The supervisor and the command line check a fault without the libraries of these APIs. So the names stand here,
+The supervisor and the command line check a fault without the libraries of these APIs. So the names are listed here,
 and tests compare them with the gateways.
+
+A *verb* is a fault's command, such as `client fail`. `requests` is always a comma-separated list of kinds of requests,
+such as "Put,Txn", and `given` holds the options that the user gave to the verb.
 """
 
 from collections.abc import Mapping
@@ -70,11 +73,13 @@ _REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {
     "pause": REQUESTS["etcd"],
     "stale-read": ("Range",),
 }
+"""The verbs that work only with some kinds of requests, and those kinds."""
 _OF_EVENTS: Final = {
     "lease": ("--lease", ("expire-lease",)),
     "quiet_ms": ("--quiet", ("expire-lease",)),
     "brief": ("--brief", ("kill", "isolate")),
 }
+"""The options of `client before` that only some events use: the flag of each, and those events."""
 
 _GRPC_CODES: Final = (
     "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "PERMISSION_DENIED",
@@ -121,7 +126,10 @@ ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def api_of(requests: str) -> str:
-    """Return "etcd" or "kafka" for valid kinds of requests, such as "Put,Txn". Raises `UsageError` if they mix both."""
+    """Return the API that requests such as "Put,Txn" belong to: "etcd" or "kafka".
+
+    The names must be valid. Raises `UsageError` if they come from both APIs.
+    """
     apis = [api for api, kinds in REQUESTS.items() if set(requests.split(",")) & set(kinds)]
     if len(apis) > 1:
         raise UsageError(
@@ -131,17 +139,17 @@ def api_of(requests: str) -> str:
 
 
 def apis_for(given: Mapping[str, object], of_verb: str) -> list[str]:
-    """Return the APIs that a client fault can hit.
+    """Return the APIs that a client fault affects.
 
-    The requests among its `given` options decide, then `--api`, then `of_verb`, which is the verb's
-    only API or empty.
+    The first of these decides: the requests that the fault names, its option `--api`, and `of_verb`, which is the only
+    API that has the verb, or empty. If none of them does, the fault affects all APIs.
     """
     api = api_of(str(given["requests"])) if "requests" in given else given.get("api", of_verb)
     return [str(api)] if api else list(REQUESTS)
 
 
 def check_verb(word: str, requests: str) -> None:
-    """Raise `UsageError` if a verb of the group `client` cannot hit one of the requests."""
+    """Raise `UsageError` if the verb `client WORD` does not work with one of these kinds of requests."""
     for kind in requests.split(","):
         if kind == "WatchEvent" and word != "lose-reply":
             raise UsageError(
@@ -153,14 +161,14 @@ def check_verb(word: str, requests: str) -> None:
 
 
 def check_event(given: Mapping[str, object]) -> None:
-    """Raise `UsageError` for an option of `client before` that its event would ignore."""
+    """Raise `UsageError` for an option of `client before` that the chosen event, such as kill, would ignore."""
     for name, (flag, events) in _OF_EVENTS.items():
         if name in given and given["event"] not in events:
             raise UsageError(f"{flag} is only for {' and '.join(events)}; leave it out")
 
 
 def check_subjects(requests: str, given: Mapping[str, object]) -> None:
-    """Raise `UsageError` if `--key` or `--topic` could never select one of the requests."""
+    """Raise `UsageError` if `--key` or `--topic` is given for a kind of request that has no key or topic."""
     for option, kinds in WITH_SUBJECT.items():
         wrong = [kind for kind in requests.split(",") if kind not in kinds]
         if option in given and wrong:
@@ -170,10 +178,10 @@ def check_subjects(requests: str, given: Mapping[str, object]) -> None:
 
 
 def check_error(requests: str, error: object, *, is_applied: bool = False) -> None:
-    """Raise `UsageError` unless the API of these requests has this error.
+    """Raise `UsageError` unless `error` is an error of the API that these requests belong to.
 
-    `is_applied` says that the fault applies the request before it fails. Then the errors of
-    `IN_THE_REPLY` are refused too.
+    `is_applied` says that the fault first applies the request and then fails it. That rules out the errors in
+    `IN_THE_REPLY`, because etcd reports those only for a request that it has not applied.
     """
     api = api_of(requests)
     if error not in ERRORS[api]:
@@ -187,7 +195,10 @@ def check_error(requests: str, error: object, *, is_applied: bool = False) -> No
 
 
 def fitting_error(requests: str, error: object = None) -> str:
-    """Return `error`, or a default, if Kafka can give it to all these requests. Raises `UsageError`."""
+    """Return the error with which a fault answers these Kafka requests: `error`, or else a default.
+
+    Raises `UsageError` if real Kafka never answers one of the requests with `error`.
+    """
     first, *others = (ERRORS_OF[kind] for kind in requests.split(","))
     possible = [name for name in first if all(name in errors for errors in others)]
     if error is not None and error not in possible:
@@ -195,4 +206,5 @@ def fitting_error(requests: str, error: object = None) -> str:
             f"--error: Kafka never answers {requests} with {error};"
             f" choose from: {', '.join(possible)}"
         )
+    # `ERRORS_OF` lists an error that clients retry first, which makes it the default.
     return str(error or possible[0])

@@ -1,6 +1,10 @@
 """One fault while it is active, and the rules that it means for links and clocks.
 
 The supervisor, the simulator and the bench of other systems all use this.
+
+A *verb* is a fault's command, such as `net delay`. A *link* is one direction between two nodes. A *rule* tells the
+nodes what to do to some links or clocks, and when. A *strike* or *hit* is one occasion on which a fault took effect.
+The *proof* is the text that reports them to the user, such as "messages hit: 12".
 """
 
 import time
@@ -65,7 +69,7 @@ class ActiveFault:
         self.last_from(self.from_ns)
 
     def last_from(self, now: int) -> None:
-        """Let the fault's duration (`--for`), if it has one, count from `now` (monotonic ns)."""
+        """Set the end of the fault to `now` (monotonic ns) plus its duration (`--for`), if it has one."""
         if self.option("for_ms"):
             self.until_ns = now + self.option("for_ms") * MS
 
@@ -76,7 +80,7 @@ class ActiveFault:
 
     @property
     def line(self) -> str:
-        """The command that sets this fault."""
+        """The command line that injects this fault, with the nodes named as the user knows them."""
         given = {
             name: self.names.join(nodes_in(str(value))) if name in SELECTING else value
             for name, value in self.given.items()
@@ -91,20 +95,25 @@ class ActiveFault:
             yield
 
     def option(self, name: str) -> int:
-        """Return the value of a numeric option: as given, or as other options imply, or the verb's default, or 0."""
+        """Return the value of a numeric option.
+
+        The first that exists counts: the user's value, one that other options imply, the verb's default, and 0.
+        """
         given = {**self.verb.implied(self.given), **self.given}
         return int(given.get(name, self.verb.options.get(name) or 0))
 
     def struck(self, times: int = 1) -> None:
-        """Count that the fault has taken effect."""
+        """Count that the fault has taken effect so many more times."""
+        # The key None holds the direct count. Other keys hold the totals that others report, such as gateways.
         self.strikes[None] = self.strikes.get(None, 0) + times
 
     def truth(self, members: Sequence[int], now: int) -> FaultTruth:
-        """Return the fault's status, as frames and reports show it."""
+        """Return the fault's status at `now` (monotonic ns), as the dashboard and reports show it."""
         is_active = self.ended_unix_ms is None
         rules = [rule for rule in self.rules(members) if rule.is_on(now)] if is_active else []
         hits = sum(self.strikes.values())
         effect = f"{self.verb.counts}: {hits:,}" if hits else "no effect"
+        # The fault may not have worked as intended, so its hits prove nothing.
         if self.bypass or self.doubt:
             hits = 0
             effect = BYPASSED + (self.bypass or self.doubt)
@@ -122,6 +131,7 @@ class ActiveFault:
             proof="; ".join([effect, *self.notes]),
             unnoticed=self.unnoticed,
             links=tuple(link for rule in rules for link in rule.links),
+            # The rules of one fault differ only in their links and times, so the first speaks for all.
             sign=_sign(rules[0]) if rules else "",
             cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
             delay_ms=max(delays_ns, default=0) // MS,
@@ -134,14 +144,17 @@ class ActiveFault:
     def rules(self, members: Sequence[int]) -> list[Rule]:
         """Return the rules by which the nodes apply a fault of links or clocks; none for other faults."""
         group = self.verb.group
+        # A verb without a duration, such as `net heal` or `net deliver`, acts once and leaves no rule.
         if group not in ("net", "clock") or "for_ms" not in self.verb.options:
             return []
         word: Any = self.verb.word
         if word == "hold":
+            # A hold keeps back all that the nodes send. It also names their clocks, which stops their timers.
             links = one_way(self.nodes, members)
             return [Rule(self.number, word, self.from_ns, self.until_ns, links, self.nodes)]
         rule = Rule(
             self.number,
+            # The other network faults, such as partition and ring, are cuts that differ in their links.
             word if group == "clock" or word in get_args(LinkEffect) else "cut",
             self.from_ns,
             self.until_ns,
@@ -149,7 +162,7 @@ class ActiveFault:
             odds=self.option("odds") or 100,
             by_ns=self.option("delay_ms") * MS,
             every_ns=self.option("every_ms") * MS,
-            rate=self.option("rate") or self.option("speed"),
+            rate=self.option("rate") or self.option("speed"),  # of bandwidth, or of drift
             seed=self.seed,
         )
         if group == "clock":
@@ -168,6 +181,7 @@ class ActiveFault:
                 second_side = peers if "peer" in self.given else others
                 if both := self.names.join(node for node in second_side if node in self.nodes):
                     raise UsageError(f"net partition: {both} cannot be on both sides")
+                # With `--peer`, the nodes on neither side form a third side.
                 rest = [node for node in others if node not in second_side]
                 return tuple(sorted({*between(self.nodes, others), *between(second_side, rest)}))
             case "mute":
@@ -175,6 +189,7 @@ class ActiveFault:
             case "deaf":
                 return one_way(peers, self.nodes)
             case "bridge":
+                # Split the other nodes into two random halves. The selected nodes still reach both.
                 order = rng.shuffled(others)
                 return halves(order[::2] + order[1::2])
             case "ring":
@@ -183,10 +198,14 @@ class ActiveFault:
                 return between(self.nodes, peers)
 
     def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
-        """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
+        """Return one rule per node, so that the nodes are cut off one by one and reconnected in another order.
+
+        This is FoundationDB's *swizzle*.
+        """
         rng = Stream(self.seed, "shape")
         cut_order = rng.shuffled(self.nodes)
         heal_order = rng.shuffled(self.nodes)
+        # n cuts and then n repairs, evenly spread over the duration, have 2n - 1 intervals between them.
         step_ns = self.option("for_ms") * MS // (2 * len(cut_order) - 1)
         return [
             replace(
@@ -214,16 +233,17 @@ def nodes_in(names: str) -> tuple[int, ...]:
 
 
 def _lets_none_arrive(rule: Rule) -> bool:
+    """Tell whether the rule keeps every message that it matches from arriving intact while it is on."""
     return rule.effect in ("cut", "jam", "loss", "corrupt") and rule.odds == 100
 
 
 def _sign(rule: Rule) -> str:
-    """Return at most four characters for a cell of the link matrix."""
+    """Return the label of a link's rule for the dashboard's table of links: at most four characters, such as "+50"."""
     if rule.effect in ("delay", "jitter"):
         ms = rule.by_ns // MS
         return f"+{ms}" if ms < 1_000 else f"+{ms // 1_000}s"
     if rule.effect == "cut":
-        return "some" if rule.messages else "CUT"
+        return "some" if rule.messages else "CUT"  # "some": only some types of messages are cut
     words = {
         "duplicate": "dup",
         "replay": "dup",

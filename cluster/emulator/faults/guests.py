@@ -1,4 +1,9 @@
-"""Checks the verbs of `cluster.emulator.faults.table` against what a kind of node declares."""
+"""Checks the verbs of `cluster.emulator.faults.table` against what a kind of node declares.
+
+A *verb* is a command such as `disk slow`. A *kind* says what the nodes run: raftdeck's own Raft, a real server
+(`--server`) or a user's program (`--bin`). The last two keep their *own files* in place of raftdeck's log, and disk
+faults reach those through the *tracer*, which intercepts system calls.
+"""
 
 from typing import Final
 
@@ -25,8 +30,8 @@ _UNSYNCED: Final = frozenset(ProcessState) - {ProcessState.STOPPED}
 
 def effect_of(verb: Action, kind: NodeKind | None) -> str:
     """Say what a verb does to a node. Servers and programs with their own files get a more general text."""
-    is_own = kind is not None and kind.has_own_files
-    return _OF_OWN_FILES.get(verb.name, verb.effect) if is_own else verb.effect
+    has_own_files = kind is not None and kind.has_own_files
+    return _OF_OWN_FILES.get(verb.name, verb.effect) if has_own_files else verb.effect
 
 
 def states_for(verb: Action, kind: NodeKind) -> frozenset[ProcessState]:
@@ -42,6 +47,7 @@ def refusal(action: Action | str, kind: NodeKind | None = None) -> str:
     """Return why a verb cannot work on a kind of node, by default a user's program; "" if it can."""
     verb = ACTIONS_BY_NAME[action] if isinstance(action, str) else action
     kind = kind or load_kind("program")
+    # Every kind has the verbs that only heal, without declaring them.
     return "" if verb.word == "heal" else kind.lacks_verb(verb.name, verb.group)
 
 
@@ -53,6 +59,7 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     if "messages" in given and kind.lacks("messages"):
         why = kind.lacks("messages")
         raise UnsupportedFaultError(f"{verb.command} --messages does not work with {nodes}: {why}")
+    # `disk at` can also select among the files of raftdeck's own log.
     if "files" in given and not kind.has_own_files and verb.name != "disk-at":
         raise UnsupportedFaultError(
             f"{verb.command} --files is only for a cluster with --server or --bin"
@@ -60,16 +67,17 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     how = "write type:NAME" if kind.names_messages else "type:NAME is only for a cluster with --bin"
     if "messages" in given:
         for word in str(given["messages"]).split(","):
+            # A user's program has only messages of the form type:NAME, and other nodes have none of these.
             if word.startswith("type:") != kind.names_messages:
                 raise UsageError(f"--messages {word}: these nodes send no such message; {how}")
 
 
 def check_watchable(what: str, kind: NodeKind) -> None:
-    """Raise `UnsupportedFaultError` if these nodes need the tracer, and this system cannot run it."""
+    """Raise `UnsupportedFaultError` if these nodes need the tracer for `what`, and this system cannot run it."""
     if kind.needs_watcher:
-        from cluster.external.tracer.support import refusal as why_not  # it makes a trial
+        from cluster.external.tracer.support import refusal as why_not
 
-        if why := why_not():
+        if why := why_not():  # the first call tries the tracer out
             raise UnsupportedFaultError(
                 f"{what} does not work with {kind.flag} on this system: {why}"
             )

@@ -41,7 +41,11 @@ Options = Mapping[str, int | str]
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One option. Without dashes in its `flag`, it is an argument that follows the selector."""
+    """One option of a verb. If its `flag` has no dashes, it is a positional argument that follows the selector.
+
+    A *selector* names nodes, as "leader" or "n1,n2" do. `limits` are the lowest and highest number, or length of a
+    text. `words` are the valid choices of the kinds WORD and WORDS.
+    """
 
     flag: str
     kind: Literal["TIME", "N", "WORD", "WORDS", "SELECTOR", "TEXT", "FLAG"]
@@ -52,7 +56,10 @@ class Option:
     """What a bare number of the kind "N" means. A bare time is seconds."""
 
     def read(self, value: object) -> int | str:
-        """Return the value for a person's text or a program's number. Raises `CommandError` (usage)."""
+        """Parse and validate a value, given as text or as a number. Raises `CommandError` with the usage exit code.
+
+        A flag becomes 0 or 1, and a time becomes ms.
+        """
         if self.kind == "FLAG":
             word = str(value).lower()
             if word not in ("true", "false", "1", "0"):
@@ -68,7 +75,10 @@ class Option:
         return self._choice(value)
 
     def _choice(self, value: object) -> str:
-        """Return a selector, or one or several of `words` in their standard spelling. Raises `CommandError`."""
+        """Validate one word, or a comma-separated list for WORDS, and return it spelt as in `words`.
+
+        A selector passes unchecked, because only a cluster can resolve it. Raises `CommandError`.
+        """
         if isinstance(value, str):
             typed = value.split(",") if self.kind == "WORDS" else [value]
             given = [as_choice(word, self.words) for word in typed]
@@ -77,14 +87,14 @@ class Option:
                 wrong = [word for word in wrong if not _GUEST_TYPE.fullmatch(word)]
             if self.kind == "SELECTOR" or not wrong:
                 return ",".join(given)
-            value = wrong[0]
+            value = wrong[0]  # the error names the first invalid word
         valid = ", ".join(self.words) or "selectors"
         raise self._refusal(
             value, f"not valid{did_you_mean(str(value), self.words)}; choose from: {valid}"
         )
 
     def show(self, value: int | str) -> str:
-        """Return a value as a person writes it."""
+        """Return a value as a person writes it: a time, which is in ms, gets its unit."""
         if self.kind != "TIME":
             return str(value)
         return f"{value}ms" if int(value) < 1_000 else f"{decimal_text(int(value) / 1_000)}s"
@@ -156,7 +166,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
 
 
 def message_kinds(given: Options) -> tuple[str, ...]:
-    """Return the types of messages that `--messages` names; none: all."""
+    """Return the types of messages that `--messages` names, without the prefix "type:". Empty means all types."""
     words = str(given.get("messages", "")).split(",")
     return tuple(word.removeprefix("type:") for word in words if word)
 

@@ -2,6 +2,7 @@
 
 The supervisor and the simulator run these same generators, and pass in how their cluster is operated.
 A function that they pass raises `CommandError` if the cluster refuses, or takes too long.
+`yield` waits for the caller's next step, and `fault.struck` counts how often the fault took effect.
 """
 
 import contextlib
@@ -25,15 +26,15 @@ def storm(
 ) -> Iterator[None]:
     """Transfer the leadership to a random healthy node, again and again, until the fault is over.
 
-    `fresh_frame` waits for a current frame, and `lead` makes a node the leader.
+    `fresh_frame` waits for the current status of the cluster, and `lead` makes a node the leader.
     """
     rng = Stream(fault.seed, "storm")
     while not fault.is_over:
         frame = yield from fresh_frame()
-        excluded = (frame.leader(), *frame.learners())
+        excluded = (frame.leader(), *frame.learners())  # a learner cannot lead
         targets = [node for node in frame.healthy() if node in fault.nodes and node not in excluded]
         if targets:
-            with contextlib.suppress(CommandError):  # another fault may be in the way
+            with contextlib.suppress(CommandError):  # another fault may prevent the transfer
                 yield from lead(rng.pick(targets))
                 fault.struck()
         yield from fault.pause(fault.option("every_ms") / 1000)
@@ -47,10 +48,13 @@ def churn(
     *,
     replayed: Callable[[], Iterable[None]] = tuple,
 ) -> Iterator[None]:
-    """Add nodes and remove as many. The last round is completed, so the cluster keeps its size.
+    """Add nodes and then remove as many, in rounds, until the fault is over.
 
-    `change` takes how many nodes join and which ones leave, and returns the new nodes.
-    `replayed` waits until `change` can trust the status of the nodes.
+    The last round is completed, so the cluster keeps its size. Only selected or added nodes are removed.
+
+    `change(count, leaving)` begins a membership change and returns the new nodes. `until_settled(text)` waits until
+    that change is complete; the text begins its timeout error. `replayed` waits until the leaders have applied their
+    logs, so that `change` can trust their status. By default it does not wait.
     """
     rng = Stream(fault.seed, "churn")
     removable = set(fault.nodes)
@@ -58,7 +62,7 @@ def churn(
     while not fault.is_over:
         yield from replayed()
         removable.update(change(count, ()))
-        with contextlib.suppress(CommandError):  # it takes too long; the size must return anyway
+        with contextlib.suppress(CommandError):  # after a timeout, still shrink the cluster again
             yield from until_settled("nodes were added")
             fault.struck(count)
         deadline = fault.now_ns() + SHRINK_TIMEOUT_MS * MS

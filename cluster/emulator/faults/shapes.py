@@ -23,21 +23,23 @@ def between(some: Sequence[int], others: Sequence[int]) -> Links:
 
 
 def halves(order: Sequence[int]) -> Links:
-    """Return the links between the first half of the nodes and the second. Nodes that are left out are a bridge."""
+    """Return the links to cut between the first half of `order` and the second. Other nodes still reach both."""
     middle = (len(order) + 1) // 2
     return between(order[:middle], order[middle:])
 
 
 def ring(order: Sequence[int], reach: int | None = None) -> Links:
-    """Return the links to cut, so that each node keeps `reach` neighbours on each side.
+    """Return the links to cut, so that the nodes form a ring in which each reaches `reach` neighbours on each side.
 
-    By default, these are as few as make a majority together with the node.
+    The default is the smallest reach with which a node and its neighbours are a majority.
     """
     size = len(order)
     if reach is None:
+        # Each side has half of the `size // 2` other nodes of a majority, rounded up.
         reach = (size // 2 + 1) // 2
     return tuple(
         (order[sender], order[receiver])
         for sender, receiver in permutations(range(size), 2)
+        # The two are more than `reach` apart in both directions around the ring.
         if reach < (sender - receiver) % size < size - reach
     )

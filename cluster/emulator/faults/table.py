@@ -2,6 +2,10 @@
 
 The command line, keys, command palette, help and scenario steps are made from `ACTIONS`, and the supervisor
 accepts exactly these. Each row also says how the simulator plays it. Programs call `cluster.act(name, selector)`.
+
+A *verb* is a command of two words, its *group* and its *word*, such as `disk slow`. Its *selector* names the nodes, as
+"leader" or "n1,n2" do. `given` holds the options that a user gave. The simulator runs a *schedule* of faults, which
+have *kinds* of their own, such as "slow-disk". The functions below `Action` each build one family of rows.
 """
 
 import shlex
@@ -48,7 +52,7 @@ class Simulation:
     """Why the simulator cannot run the verb."""
 
     def kind_for(self, given: Options) -> str:
-        """Return the kind of scheduled fault that shares the most option values with `given`; the first of equals."""
+        """Return the kind of scheduled fault whose implied options best match `given`. In a tie, the first one wins."""
         return max(self.kinds, key=lambda kind: len(self.kinds[kind].items() & given.items()))
 
 
@@ -77,7 +81,7 @@ class Action:
     options: Mapping[str, int | None] = field(default_factory=dict, hash=False)
     """Its options (`cluster.emulator.faults.options`) with their defaults."""
     counts: str = ""
-    """What the proof of a fault counts. Empty for a verb that is no fault."""
+    """What a fault counts to show that it took effect, such as "messages hit". Empty for a verb that is no fault."""
     simulation: Simulation = field(default=_EXACT, kw_only=True)
     api: str = field(default="", kw_only=True)
     """The only API that has this fault of clients."""
@@ -107,7 +111,7 @@ class Action:
 
     @property
     def arguments(self) -> list[str]:
-        """The options that must follow the selector, without a flag."""
+        """The names of the required positional arguments, which follow the selector."""
         return [name for name in self.options if not OPTIONS[name].flag.startswith("--")]
 
     def checked(self, given: Mapping[str, object]) -> Options:
@@ -118,27 +122,28 @@ class Action:
             raise UsageError(text)
         if missing := [OPTIONS[name].flag for name in self.arguments if name not in given]:
             raise UsageError(f"{self.command} needs {' and '.join(missing)}")
+        # Without either option, it would cut all links of the nodes, which is `net isolate`.
         if self.name == "net-cut" and not given.keys() & {"peer", "messages"}:
             text = "net cut needs --peer or --messages, as in: net cut n1 --peer n2"
             raise UsageError(text)
         if "requests" in given:
             requests = str(OPTIONS["requests"].read(given["requests"]))
-            api_of(requests)
+            api_of(requests)  # raises if they mix etcd's and Kafka's requests
             check_verb(self.word, requests)
             check_subjects(requests, given)
             if "error" in given:
                 error = as_choice(str(given["error"]), OPTIONS["error"].words)
                 check_error(requests, error, is_applied=self.word == "fail-after")
         values = {name: OPTIONS[name].read(value) for name, value in given.items()}
-        if "event" in values:
+        if "event" in values:  # only `client before` has one
             check_event(values)
         return values
 
     def implied(self, given: Options) -> Options:
-        """Return the option values that a fault of requests implies when its limits are left out.
+        """Return the extra defaults of a fault of client requests that has neither `--odds` nor `--for`.
 
-        Without `--odds` and `--for`, it hits one request. With `--nth`, it waits as long as
-        possible for that request.
+        Such a fault hits one request, unless `--times` is given. With `--nth`, it gets the longest duration, so that
+        it can wait for that request. `--times 0` keeps the usual duration, since nothing else would end the fault.
         """
         if "requests" not in given or given.keys() & {"odds", "for_ms"}:
             return {}
@@ -151,7 +156,7 @@ class Action:
         return values
 
     def words(self, selector: str, given: Options) -> list[str]:
-        """Return the arguments of `raftdeck` for this verb."""
+        """Return the command-line arguments of `raftdeck` that run this verb with this selector and these options."""
         arguments = [selector, *(str(given[name]) for name in self.arguments)]
         options = []
         for name, value in given.items():
@@ -162,7 +167,8 @@ class Action:
                 options += [option.flag, option.show(value)]
             elif value:
                 options.append(option.flag)
-        if any(word.startswith("-") for word in arguments):  # it would be read as an option
+        # Without "--", such an argument would be read as an option.
+        if any(word.startswith("-") for word in arguments):
             return [self.group, self.word, *options, "--", *arguments]
         return [self.group, self.word, *arguments, *options]
 
@@ -171,7 +177,7 @@ class Action:
         return shlex.join(self.words(selector, given))
 
     def simulated_differences(self, given: Options) -> list[str]:
-        """Say how the simulator departs from the verb with these options, and which ones it ignores."""
+        """Return a note for each way in which the simulated fault differs from the real one, such as ignored options."""
         sim = self.simulation
         if sim.impossible:
             return [f"cannot be simulated: {sim.impossible}"]
@@ -179,11 +185,13 @@ class Action:
         if self.group == "file" and "files" in given:
             differences.append(f"--files {given['files']} is ignored")
         if self.group == "disk" and sim.kinds:  # the other groups apply all their options
-            applied = {**self.options, **sim.kinds[sim.kind_for(given)]}
+            # The simulator takes only the duration and the `amount` option from the user. For the rest it has fixed
+            # values: those that the kind implies, or else the defaults.
+            fixed = {**self.options, **sim.kinds[sim.kind_for(given)]}
             differences += [
                 f"{OPTIONS[name].flag} {OPTIONS[name].show(value)} is ignored"
                 for name, value in given.items()
-                if name not in ("for_ms", sim.amount) and value != applied[name]
+                if name not in ("for_ms", sim.amount) and value != fixed[name]
             ]
         return differences
 
@@ -199,7 +207,7 @@ class Action:
 
 
 def _as(kind: str, amount: str = "", *, differs: str = "", **options: int | str) -> Simulation:
-    """Declare that a verb with these options corresponds to one kind of a schedule."""
+    """Declare that the simulator plays a verb as one `kind` of scheduled fault, which implies these `options`."""
     return Simulation({kind: options}, amount, differs)
 
 
@@ -213,7 +221,10 @@ def _disk(
     asks: bool = False,
     sim: Simulation = _EXACT,
 ) -> Action:
-    """Declare the verb `disk FAULT`. `options` ends its example, and its defaults are those of `node.faults.disk`."""
+    """Declare the verb `disk FAULT`. Its options and their defaults come from `node.faults.fields`.
+
+    `options` is only the end of the example command. For the other parameters, see `Action`.
+    """
     is_power_cut = fault in ("powercut", "torn")
     verb_options: dict[str, int | None]
     undone_by: str | None
@@ -223,9 +234,12 @@ def _disk(
         undone_by = "start"
     else:
         defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
+        # The fields that are not in `OPTIONS`, the seed and the fault's number, are not options of a verb.
         verb_options = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
+        # `heal` and `show` are no faults, so they count nothing.
         counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
         undone_by = None if fault in ("flip", "heal", "show") else "disk-heal"
+    # These two options are not among the fields that a node gets.
     if fault == "flip":
         verb_options["files"] = None
     if fault == "at":
@@ -258,7 +272,10 @@ def _fault(
     sim: Simulation = _EXACT,
     **options: int | None,
 ) -> Action:
-    """Declare a fault that ends by itself. The first two words of the example are its name."""
+    """Declare a fault that lasts for a time (`--for`). The first two words of `example` are its group and its word.
+
+    `options` are its further options with their defaults. For the other parameters, see `Action`.
+    """
     words: list[Any] = example.split()
     group, word = words[:2]
     prefix = "" if group == "node" else f"{group}-"
@@ -272,7 +289,9 @@ def _fault(
         help=help,
         example=f"raftdeck {example}",
         group=group,
+        # A clock that has jumped stays ahead.
         undone_by=None if word == "jump" else f"{prefix}heal",
+        # Links and files also exist while a node is down.
         applies_to=frozenset(ProcessState) if group in ("net", "file") else _RUNNING,
         key=key,
         options={"for_ms": FOR_MS, **options},
@@ -285,14 +304,19 @@ def _fault(
 def _link(
     example: str, help: str, key: str = "", *, sim: Simulation = _EXACT, **options: int
 ) -> Action:
-    """Declare a fault that can be limited to some links and some types of messages."""
+    """Declare a network fault that `--peer` and `--messages` can limit to some links and some types of messages."""
+    # The empty `counts` selects the group's default, "messages hit".
     return _fault(example, help, "", key, sim=sim, **options, peer=None, messages=None)
 
 
 def _client(
     example: str, help: str, counts: str, api: str = "", /, **options: int | None
 ) -> Action:
-    """Declare a fault between clients and gateways. Without `for_ms`, it happens once, at a running gateway."""
+    """Declare a fault between clients and the etcd or Kafka gateways. The first word of `example` is its word.
+
+    With a default for `for_ms`, the fault lasts and can be healed. Without one it happens once, so the node must be
+    running. `api` names the only API that has the fault; `api=None` among `options` adds the option `--api`.
+    """
     lasts = bool(options.get("for_ms"))
     return Action(
         name=f"client-{example.split(maxsplit=1)[0]}",
@@ -309,7 +333,7 @@ def _client(
 
 
 def _by_hand(example: str, help: str, counts: str) -> Action:
-    """Declare a verb for held messages. Its selector names their senders."""
+    """Declare a verb that acts on the messages that `net hold` keeps back. Its selector names their senders."""
     return Action(
         name=f"net-{example.split(maxsplit=1)[0]}",
         help=help,

@@ -53,6 +53,7 @@ class Verbs:
             try:
                 given = dict(signature.bind(*arguments, **named).arguments)
             except TypeError as error:
+                # A signature prints the default `...` of an optional parameter as "Ellipsis".
                 usage = f"{self._group}.{word}{signature}".replace("Ellipsis", "...")
                 raise TypeError(f"{error}; the method is {usage}") from None
             selector = given.pop("selector", signature.parameters["selector"].default)
@@ -79,23 +80,27 @@ class ConnectingVerbs[Client](Verbs):
 
 
 def signature_of(verb: Action) -> Signature:
-    """Return the parameters of a verb's method. What the command takes without a flag is positional."""
+    """Return the signature of a verb's Python method. What the command takes without a flag is positional."""
+    # `net partition` takes its second side as an optional second selector.
     positional = ["peer"] if verb.name == "net-partition" else verb.arguments
-    selector = "all" if verb.word == "heal" else Parameter.empty
-    parameters = [Parameter("selector", Parameter.POSITIONAL_OR_KEYWORD, default=selector)]
+    selector_default = "all" if verb.word == "heal" else Parameter.empty
+    parameters = [Parameter("selector", Parameter.POSITIONAL_OR_KEYWORD, default=selector_default)]
     for keyword, name in keywords(verb).items():
         kind = Parameter.POSITIONAL_OR_KEYWORD if name in positional else Parameter.KEYWORD_ONLY
+        # An argument is required. For an option, `...` stands for the verb's own default.
         default = Parameter.empty if name in verb.arguments else ...
         parameters.append(Parameter(keyword, kind, default=default))
     parameters.append(Parameter("seed", Parameter.KEYWORD_ONLY, default=None))
+    # `Signature` needs the positional parameters before the keyword-only ones.
     return Signature(sorted(parameters, key=lambda parameter: parameter.kind))
 
 
 def keywords(verb: Action) -> dict[str, str]:
-    """Return the keywords of a verb's method, each with the name of its option."""
+    """Map each keyword of a verb's Python method to the name of its option, such as "by" to "delay_ms"."""
     from cluster.emulator.faults.options import OPTIONS
 
     return {
+        # A keyword is the flag without its dashes, except that `for` is reserved in Python.
         "seconds" if name == "for_ms" else OPTIONS[name].flag.lstrip("-").lower(): name
         for name in verb.options
     }
@@ -103,7 +108,7 @@ def keywords(verb: Action) -> dict[str, str]:
 
 def _text(value: object) -> str:
     """Return a Python argument as the text that the command line would get."""
-    if isinstance(value, bytes):  # a key
+    if isinstance(value, bytes):  # a key of the store, as for `--key`
         return value.decode(errors="surrogateescape")
     if isinstance(value, Collection) and not isinstance(value, str):
         return ",".join(map(str, value))

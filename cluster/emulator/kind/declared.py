@@ -1,4 +1,7 @@
-"""The faults that a recipe declares, as a cluster's spec and its frames list them."""
+"""The faults that a recipe declares, as a cluster's spec and its frames list them.
+
+A *recipe* is the file that says how to run a real server. It may have several *parts*, each with its own nodes.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -26,7 +29,7 @@ class DeclaredFault:
 
 
 def declared_named(declared: Sequence[DeclaredFault], name: str) -> list[DeclaredFault]:
-    """Return the faults of one name, at least one. Raises `UsageError`."""
+    """Return the declared faults with this name, one for each part that has it. Raises `UsageError` if none does."""
     if not declared:
         raise UnsupportedFaultError(
             f"there is no fault {name!r}; a recipe declares one with [faults.{name}]"
@@ -40,7 +43,7 @@ def declared_named(declared: Sequence[DeclaredFault], name: str) -> list[Declare
 
 
 def is_declared_for(declared: Sequence[DeclaredFault], name: object, node: int) -> bool:
-    """Tell whether the recipe of a node declares the fault with this name."""
+    """Tell whether a fault with this name is declared for a node. A fault without `nodes` is for all of them."""
     return any(
         fault.name == name and (not fault.nodes or node in fault.nodes) for fault in declared
     )

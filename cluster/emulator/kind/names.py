@@ -1,4 +1,4 @@
-"""Loads a kind of node by its name.
+"""Loads a kind of node by its name. A *kind* declares what the nodes run, and which faults and settings work.
 
 Files and frames store only that name, never the path of a module, so a data directory cannot choose code to run.
 """
@@ -37,6 +37,7 @@ def import_kind(name: str) -> ModuleType:
     """Import the module that declares the kind with this name. Raises `UsageError`."""
     if not re.fullmatch(r"[a-z][a-z0-9_]{0,31}", name):
         raise UsageError(f"{name!r:.40} is not the name of a kind of node")
+    # A kind that does not come with raftdeck is a plugin, which is found by its prefix.
     module = plugins.KINDS.get(name, PLUGIN_PREFIX + name)
     try:
         return import_module(module)
@@ -50,7 +51,7 @@ def import_kind(name: str) -> ModuleType:
 
 @cache
 def load_kind(name: str) -> NodeKind:
-    """Return the kind with this name. Raises `UsageError`."""
+    """Import the kind with this name, and check that its declaration is consistent. Raises `UsageError`."""
     module = import_kind(name)
     kind = getattr(module, "KIND", None)
     if not isinstance(kind, NodeKind) or kind.name != name:
@@ -67,12 +68,12 @@ def load_kind(name: str) -> NodeKind:
 
 
 def kind_of(labels: Labels) -> NodeKind:
-    """Return the kind of a spec or a frame. Raises `UsageError`."""
+    """Return the kind of node that a cluster's settings or status name. Raises `UsageError`."""
     if labels.kind_name:
         return load_kind(labels.kind_name)
     if labels.server:
         return load_kind("server")
-    if labels.guests:
+    if labels.guests:  # the nodes run a user's program
         return load_kind("program")
     return load_kind("built_in")
 

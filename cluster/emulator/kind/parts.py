@@ -1,4 +1,8 @@
-"""The parts of a system of real servers, as a cluster's spec and its frames describe them."""
+"""The parts of a system of real servers, as a cluster's spec and its frames describe them.
+
+A *recipe* is the file that says how to run the system. Each of its tables `[parts.NAME]` is one part, such as etcd or
+an application on top of it.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -32,9 +36,9 @@ class Part:
     @property
     def needs_majority(self) -> bool:
         """Whether the part counts as unavailable while it has no majority."""
-        if self.api:
+        if self.api:  # it is etcd or Kafka
             return True
-        # A named part may be an application whose leader another part elects.
+        # A named part may be an application whose leader another part elects, and shards have no common majority.
         return not self.name and not self.is_sharded
 
     @property

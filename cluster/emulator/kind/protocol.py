@@ -137,7 +137,8 @@ class NodeKind:
 
     @property
     def needs_watcher(self) -> bool:
-        """Whether the disk faults reach these nodes only while their files are traced."""
+        """Whether disk faults reach these nodes only while a tracer intercepts their file operations."""
+        # The tracer runs in power-loss mode, so such a kind needs that mode for all of these verbs.
         return self.needs_power_loss >= OF_WATCHED_DISKS
 
     @property
@@ -147,7 +148,10 @@ class NodeKind:
 
 
 def verbs_of(**groups: str) -> frozenset[str]:
-    """Return the names of verbs: `verbs_of(node="kill", net="cut")` has "kill" and "net-cut"."""
+    """Return the full names of verbs, given as space-separated words by group.
+
+    `verbs_of(node="kill stop", net="cut")` has "kill", "stop" and "net-cut": the group "node" has no prefix.
+    """
     return frozenset(
         word if group == "node" else f"{group}-{word}"
         for group, words in groups.items()

@@ -1,4 +1,4 @@
-"""The command `node add`, as scenarios, recordings and the dashboard have it."""
+"""The command `node add`, which scenarios, recordings and the dashboard parse and print."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ _SYNTAX: Final = Syntax("node add", ("--region",), ("--learner",))
 
 @dataclass(frozen=True, slots=True)
 class Joining(Command):
-    """New nodes. Without a `region`, `cluster.emulator.knobs.placement.places_of_new` chooses one."""
+    """A request to add nodes. Without a `region`, `cluster.emulator.knobs.placement.places_of_new` chooses one."""
 
     nodes: int = 1
     learner: bool = False
@@ -23,14 +23,14 @@ class Joining(Command):
         """Read the words after `node add`. Raises `UsageError`."""
         arguments, values, switches = _SYNTAX.read(words)
         count = " ".join(arguments) if arguments else "1"
-        if not count.isdecimal() or len(count) > 2 or not int(count):
+        if not count.isdecimal() or len(count) > 2 or not int(count):  # only 1 to 99 is valid
             raise UsageError(f"node add: {count!r:.40} is not a number of nodes, as in: node add 2")
         return cls(int(count), "--learner" in switches, values.get("--region", ""))
 
     @property
     @override
     def words(self) -> list[str]:
-        """See `Command`."""
+        """The command as a list of words, without the values that are defaults."""
         words = ["node", "add"]
         if self.nodes != 1:
             words.append(str(self.nodes))

@@ -10,7 +10,10 @@ from cluster.emulator.status.knobs import Knobs
 
 
 def leader_nodes(knobs: Knobs, voters: Collection[int]) -> tuple[int, ...]:
-    """Return the voters that should lead; none without a preference, or after all of them have left."""
+    """Return the voters that `leader_region` prefers as leaders: those in that region, or the one with that name.
+
+    The result is empty if the knob is not set, or if all such voters have left.
+    """
     if not (place := knobs.leader_region):
         return ()
     hardware = hardware_of(knobs)
@@ -20,7 +23,7 @@ def leader_nodes(knobs: Knobs, voters: Collection[int]) -> tuple[int, ...]:
 
 
 def check_leader_region(knobs: Knobs, voters: Collection[int]) -> None:
-    """Raise `UsageError` if the knob names no voter."""
+    """Raise `UsageError` if `leader_region` is set, and is neither a voter's name nor a voter's region."""
     if (place := knobs.leader_region) and not leader_nodes(knobs, voters):
         known = [*hardware_of(knobs).by_region(voters), *map(NUMBERED, sorted(voters)), "none"]
         raise UsageError(f"leader region: {place!r} names no voter{choices(place, known)}")

@@ -1,4 +1,4 @@
-"""The knob `load_regions`: which regions it names."""
+"""The knob `load_regions`: the regions from which the cluster's own load sends its requests."""
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
@@ -10,7 +10,10 @@ _ALL = "all"
 
 
 def read_load_regions(given: object) -> str:
-    """Check a list of regions, as far as that needs no cluster. Raises `UsageError`."""
+    """Validate a list such as "us,eu", as far as that needs no cluster, and return it normalised.
+
+    The result is "" for "none". Raises `UsageError`.
+    """
     if not isinstance(given, str):
         raise UsageError(f"load regions: expected a str such as 'us,eu', got {given!r:.40}")
     if given.strip().lower() in ("", NONE):
@@ -25,7 +28,10 @@ def read_load_regions(given: object) -> str:
 
 
 def load_regions(knobs: Knobs) -> tuple[str, ...]:
-    """Return those of the named regions that the cluster has now; none if the load is in the client region."""
+    """Return the regions that the knob names and the cluster still has.
+
+    Empty means that the load runs in the client region. A load of records, as opposed to keys, always does.
+    """
     if not knobs.load_regions or knobs.writes_records:
         return ()
     named = knobs.load_regions.split(",")

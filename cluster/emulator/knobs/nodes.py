@@ -1,4 +1,8 @@
-"""Translates between the knobs and the settings of nodes, for real and for simulated clusters."""
+"""Translates between the knobs and the settings of nodes, for real and for simulated clusters.
+
+*Knobs* are the settings that can change while a cluster runs. The log's *policy* says when it syncs. Four of the
+policy's fields have knobs of their own, and the knob `wal` holds the others as a text, such as "io=direct".
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
@@ -34,14 +38,19 @@ def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
         if value != defaults[name] and name not in _WITH_OWN_KNOB
     )
     (sync,) = (word for word, commit in _COMMITS.items() if commit == policy.commit)
-    if sync != "naive":  # it has no batches, so these two knobs keep their values for later
+    # Naive syncs have no batches, so these two knobs then keep their values for later.
+    if sync != "naive":
         knobs = replace(knobs, batch=policy.gather_records, wait_ms=policy.gather_us / 1000)
     delay_ms = policy.commit_delay_us / 1000
+    # "natural" is the name of the default preset.
     return replace(knobs, sync=sync, commit_delay_ms=delay_ms, wal=others or "natural")
 
 
 def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
-    """Return the log's sync policy for these knobs. `first` is the policy at the start. Raises `UsageError`."""
+    """Return the log's sync policy for these knobs. Raises `UsageError`.
+
+    `first` is the policy with which the cluster started. It supplies the segment size, which cannot change.
+    """
     has_batches = knobs.sync != "naive"
     batch = knobs.batch if has_batches else 0
     wait_us = round(knobs.wait_ms * 1000) if has_batches else 0
@@ -52,18 +61,20 @@ def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
         f"gather_us={wait_us}",
         f"commit_delay_us={round(knobs.commit_delay_ms * 1000)}",
     ]
-    if not wait_us:
+    if not wait_us:  # the log refuses `gather_bytes` without a wait, and `knobs.wal` may set it
         fields.append("gather_bytes=0")
     return _read(",".join(fields), _usual(first))
 
 
 def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = OWN_TIMERS) -> Knobs:
-    """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`.
+    """Return the knobs after a change, including the knobs that must change with it. Raises `UsageError`.
 
+    A text in `wal` may set the sync knobs, new hardware may change the default timers, and one timer moves the others.
     `first` is the log's policy at the start, and `usual` are the default timers without emulated hardware.
     """
     values: dict[str, Any] = dict(changes)
     if (text := values.pop("wal", None)) is not None:
+        # The new text replaces the old one, and applies on top of the sync knobs.
         policy = _read(text, policy_of(replace(knobs, wal=""), first))
         if policy.segment_bytes != first.segment_bytes:
             raise UsageError(
@@ -82,14 +93,15 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = O
 
 
 def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:
-    """Return the knobs with the five texts of other hardware."""
+    """Return the knobs with other hardware settings (disk, nic and so on), and with the name of their preset."""
     return replace(knobs, hardware=preset_of(texts), **texts)
 
 
 def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
     """Return the change that turns the knobs `now` into exactly `wanted`.
 
-    It names all timers or none, because a timer that is left out would adapt to the others.
+    It names all timers or none, because a timer that is left out would adapt to the others. It leaves out `hardware`,
+    which only names the preset that the single hardware knobs amount to.
     """
     timers = Timers._fields if timers_of(wanted) != timers_of(now) else ()
     return {
@@ -118,13 +130,14 @@ def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[in
     staying_first = sorted(
         members, key=lambda node: (node not in healthy, node not in leaders, node)
     )
+    # Sort again, so that those who stay are spread over the regions. Ties keep the order from above.
     fullness = crowding(frame.hardware, staying_first)
     staying_first.sort(key=lambda node: (node not in healthy, fullness[node]))
     return tuple(sorted(staying_first[count:]))
 
 
 def _usual(policy: SyncPolicy) -> SyncPolicy:
-    """Return the default policy with the segments of another."""
+    """Return the default policy, but with the segment size of `policy`, and a fill step that fits into it."""
     step = min(SyncPolicy().fill_step_bytes, policy.segment_bytes)
     return SyncPolicy(segment_bytes=policy.segment_bytes, fill_step_bytes=step)
 

@@ -16,13 +16,14 @@ _MARK: Final = "slow"
 
 
 def final_tempo(knobs: Knobs) -> Tempo:
-    """Return the tempo in which a change of the knob ends."""
+    """Return the pace at which the nodes run once a change of the knob `slow` is complete."""
     return "slow" if knobs.slow else "fast"
 
 
 def publish(run_dir: Path, knobs: Knobs) -> None:
     """Create or remove the file that tells new clients that the cluster runs in slow motion."""
-    with contextlib.suppress(OSError):  # they then repeat their requests too early, which is safe
+    # Without the file, clients only retry too early, which is safe.
+    with contextlib.suppress(OSError):
         if knobs.slow:
             (run_dir / _MARK).touch()
         else:
@@ -31,4 +32,4 @@ def publish(run_dir: Path, knobs: Knobs) -> None:
 
 def is_slowed(run_dir: Path) -> bool:
     """Tell whether the knob has slowed a cluster down."""
-    return os.path.exists(run_dir / _MARK)  # it raises nothing
+    return os.path.exists(run_dir / _MARK)  # never raises, even if the directory is unreadable

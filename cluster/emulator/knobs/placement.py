@@ -2,9 +2,10 @@
 
 A text such as "us:2,eu:1" has *seats*: us, us, eu, which repeat for further nodes. A *pin* such as "n4=eu" overrides a seat.
 
-A node finds its region by its number (`Hardware.region`). But a user who writes "us:2,eu:1" means the present
-members in their order, and numbers are never used again. So the stored text names every node for which either rule
-would be wrong. Giving that text again then moves nobody. The counts leave permanent learners out, so these are always named.
+A node takes a seat by its number (`Hardware.region`): n3 takes the third. But a user who writes "us:2,eu:1" means the
+present members in their order, and after nodes have left, the third member may be n5. So the stored text pins every node
+that either rule would put in the wrong region. Giving that text again then moves nobody. Permanent learners have no
+seat, so they are always pinned. A region's *share* is its number of seats.
 """
 
 from collections import Counter
@@ -24,20 +25,21 @@ def size_of(regions: str) -> int:
 
 
 def seated(regions: str, members: Sequence[int], learners: Mapping[int, str] | None = None) -> str:
-    """Return the text to store for the regions that a user has given: the members take the seats in their order.
+    """Return the text to store for the `regions` that a user has given, with the pins that it needs.
 
-    `learners` maps the permanent learners to their regions, which they keep if these remain.
+    The members take the seats in the order of their numbers, unless the user has pinned them. `learners` maps the
+    permanent learners to their regions. A learner whose region is gone moves to the first one.
     """
-    counts, placed = read_regions(regions)
+    counts, user_pins = read_regions(regions)
     in_order = zip(sorted(members), cycle(seats_of(counts)))
-    places = {node: placed.get(node, seat) for node, seat in in_order}
+    places = {node: user_pins.get(node, seat) for node, seat in in_order}
     for node, region in (learners or {}).items():
-        places[node] = placed.get(node, region if region in counts else next(iter(counts), ""))
+        places[node] = user_pins.get(node, region if region in counts else next(iter(counts), ""))
     return pinned(regions, places, learners or ())
 
 
 def pinned(regions: str, places: Mapping[int, str], learners: Collection[int] = ()) -> str:
-    """Return `regions` with the pins that keep each member in its region, as `places` gives it."""
+    """Return `regions` with new pins, so that the text puts each node in the region that `places` gives for it."""
     counts, _ = read_regions(regions)
     seats = seats_of(counts)
     if not seats:
@@ -51,7 +53,7 @@ def pinned(regions: str, places: Mapping[int, str], learners: Collection[int] = 
             pins[NUMBERED(node)] = places[node]
     pins |= {NUMBERED(node): places[node] for node in learners}
     if not pins and size_of(regions) not in (0, len(places)):
-        # A text without a pin must count the nodes exactly.
+        # Without any pin, the counts must add up to the number of nodes. They do not, so add a redundant pin.
         newest = max(places)
         pins = {NUMBERED(newest): places[newest]}
     return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
@@ -70,10 +72,10 @@ def check_region(hardware: Hardware, region: str) -> None:
 def places_of_new(
     hardware: Hardware, new: Sequence[int], staying: Sequence[int], leaving: Sequence[int]
 ) -> dict[int, str]:
-    """Return the region of each new node.
+    """Choose the region of each new node.
 
-    A new node takes the region of the one that it replaces, or else the one that is furthest below
-    its share.
+    New nodes first take over the regions of the `leaving` ones. Each further node goes to the region that has the
+    fewest nodes for its share.
     """
     places = dict(zip(new, map(hardware.region, leaving), strict=False))
     shares = Counter(hardware.seats)
@@ -85,7 +87,10 @@ def places_of_new(
 
 
 def crowding(hardware: Hardware, nodes: Sequence[int]) -> dict[int, float]:
-    """Return for each node how full its region is with the nodes before it. The highest should leave first."""
+    """Rate how crowded each node's region is, to choose who leaves: the node with the highest number goes first.
+
+    The number is the count of earlier `nodes` in the same region, divided by that region's share.
+    """
     shares = Counter(hardware.seats)
     sizes = Counter[str]()
     fullness = {}

@@ -1,4 +1,8 @@
-"""`--hardware`: the presets, and the TOML file that describes machines. Both become the texts of `node.hardware.notation`."""
+"""`--hardware`: the presets, and the TOML file that describes machines.
+
+Both become *the five texts*: the settings disk, nic, regions, round_trips and client_region, written as
+`node.hardware.notation` reads them.
+"""
 
 import os
 import reprlib
@@ -33,7 +37,10 @@ _OF_TABLES: Final = {
 
 
 def preset_of(texts: Mapping[str, str]) -> str:
-    """Return the name of the preset with these machines, wherever single nodes are; else `CUSTOM`."""
+    """Return the name of the preset that equals the five texts, or `CUSTOM` if none does.
+
+    Clauses that place single nodes in a region, such as "n4=eu", are ignored.
+    """
     without_pins = {**texts, "regions": split_clauses(texts["regions"]).get(ALL, "")}
     return next(
         (name for name, preset in PRESETS.items() if {**_NOTHING, **preset} == without_pins), CUSTOM
@@ -41,7 +48,10 @@ def preset_of(texts: Mapping[str, str]) -> str:
 
 
 def locate(given: object, folder: Path = Path()) -> str:
-    """Return the name of a preset, or the absolute path of a file in or below `folder`. Raises `UsageError`."""
+    """Resolve a value of `--hardware` to a preset's name or a file's absolute path. Raises `UsageError`.
+
+    A relative path starts at `folder`.
+    """
     if not isinstance(given, str | os.PathLike):
         raise UsageError(f"hardware: expected a preset or a file, got {reprlib.repr(given)}")
     text = os.fspath(given)
@@ -64,14 +74,18 @@ def texts_in(given: object, folder: Path = Path()) -> dict[str, str]:
         raise UsageError(f"{where}: {error.strerror}") from None
     try:
         texts = _of_document(document)
-        read_hardware(**texts)
+        read_hardware(**texts)  # only to validate them
     except ValueError as error:
         raise UsageError(f"{where}: {error}") from None
     return texts
 
 
 def _of_document(document: dict[str, Any]) -> dict[str, str]:
-    """Return the five texts of a parsed TOML file: its preset, then its own keys, then its tables. Raises `ValueError`."""
+    """Return the five texts of a parsed TOML file. Raises `ValueError`.
+
+    The file's `preset` is the base, and its top-level keys override that. Each key of a table such as [node.n3] or
+    [region.eu] then adds a clause, such as "n3=1MB/s", to its setting.
+    """
     tables = {name: document.pop(name, {}) for name in _OF_TABLES}
     top = _checked("", document, ("preset", *SETTINGS))
     if (preset := top.pop("preset", NONE).lower()) not in PRESETS:
@@ -89,9 +103,10 @@ def _of_document(document: dict[str, Any]) -> dict[str, str]:
 
 
 def _checked(prefix: str, table: Mapping[str, Any], keys: tuple[str, ...]) -> dict[str, str]:
-    """Return a TOML table with underscores in its keys. Raises `ValueError` unless it has only texts for `keys`.
+    """Validate a TOML table, and return it with underscores for the dashes in its keys.
 
-    `prefix` names the table in an error.
+    Raises `ValueError` for a key that is not in `keys` or appears twice, and for a value that is not a string.
+    `prefix` names the table in that error.
     """
     values = {}
     for key, value in table.items():

@@ -21,17 +21,18 @@ class Layout(NamedTuple):
 
 
 def layout_of(knobs: Knobs) -> Layout | None:
-    """Describe the log that the load needs; None if it writes keys."""
+    """Return the layout of the distributed log that the load appends to; None if the load writes keys instead."""
     if not knobs.writes_records:
         return None
     return Layout(knobs.partitions, knobs.write_quorum, knobs.copysets, knobs.coordinator)
 
 
 def check_nodes(knobs: Knobs) -> None:
-    """Raise `UsageError` unless the cluster has enough nodes for the log."""
+    """Raise `UsageError` if the load writes records, and the cluster has too few nodes for their copies."""
+    # With `coordinator`, the sequencer, which orders the records, takes a node that stores no copy.
     needed = COPIES + 1 if knobs.coordinator else COPIES
     if knobs.writes_records and knobs.nodes < needed:
-        who = f"{COPIES} copies of each record"
+        what_needs_nodes = f"{COPIES} copies of each record"
         if knobs.coordinator:
-            who += " and a sequencer that stores nothing"
-        raise UsageError(f"{who} need {needed} nodes, not {knobs.nodes}")
+            what_needs_nodes += " and a sequencer that stores nothing"
+        raise UsageError(f"{what_needs_nodes} need {needed} nodes, not {knobs.nodes}")

@@ -26,7 +26,7 @@ class Tune(Command):
 
     @classmethod
     def confirmed(cls, changes: Changes) -> Self:
-        """Return the command for a change, with the confirmations that it needs."""
+        """Return the command for a change, with `--unsafe` and `--restart` set if the change needs them."""
         unsafe = any(KNOBS[name].warning(value) for name, value in changes.items())
         return cls(changes, unsafe, any(KNOBS[name].needs_restart for name in changes))
 
@@ -45,10 +45,11 @@ class Tune(Command):
     @property
     @override
     def words(self) -> list[str]:
-        """See `Command`."""
+        """The command as a list of words, which `read` accepts after the first."""
         words = ["tune"]
         for name, value in self.changes.items():
             shown = KNOBS[name].show(value)
+            # A number and its unit must be one word: "4 ms" becomes "4ms".
             words += [KNOBS[name].flag, shown if isinstance(value, str) else shown.replace(" ", "")]
         if self.unsafe:
             words.append("--unsafe")

@@ -1,4 +1,7 @@
-"""Checks the request for a sweep. `cluster.emulator.supervisor.sweeper` runs it."""
+"""Checks the request for a sweep. `cluster.emulator.supervisor.sweeper` runs it.
+
+A *sweep* sets one knob to each of several values, for some rounds, and measures the cluster's own load at each.
+"""
 
 import re
 import reprlib
@@ -26,14 +29,17 @@ class SweepPlan(NamedTuple):
 
     @property
     def warning(self) -> str:
-        """Why a value needs a confirmation; empty if none does."""
+        """The warning of the first value that is unsafe, and so needs a confirmation; empty if none is."""
         return next(filter(None, map(self.knob.warning, self.values)), "")
 
 
 def read_plan(
     name: object, values: object = (), rounds: object = ROUNDS, kind: NodeKind = DEFAULT_KIND
 ) -> SweepPlan:
-    """Check a sweep. Without values, it has the knob's usual ones. Raises `UsageError`."""
+    """Validate a sweep of the knob `name`, and return its plan. Raises `UsageError`.
+
+    Without `values`, it takes the knob's default values for sweeps, or else all its steps.
+    """
     if not isinstance(name, str) or name not in KNOBS:
         raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(str(name), KNOBS)}")
     if not KNOBS[name].is_sweepable:
@@ -56,6 +62,7 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
     """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
     name, has_values, rest = text.partition("=")
     name = name.strip().lower().removeprefix("--")
+    # Accept a knob's label ("batch wait") or its flag ("--wait-ms"), as well as its name.
     name = next(
         (knob.name for knob in KNOBS.values() if knob.label == name), name.replace("-", "_")
     )
@@ -64,6 +71,7 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
     )
     if not all(values):
         raise UsageError(f"{reprlib.repr(text)} has an empty value; write it as nodes=3,5,7")
+    # A value with a leading zero comes from a thousands separator: "1,000" was split into "1" and "000".
     if any(re.match(r"0\d", word) for word in values):
         raise UsageError(
             f"{reprlib.repr(text)}: a comma separates values, so write a thousand as 1000 or 1k"
@@ -72,7 +80,7 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
 
 
 def usual_text(knob: Knob) -> str:
-    """Return the sweep of a knob's usual values, as `parse_plan` reads it."""
+    """Return a knob's default sweep as a text that `parse_plan` reads, such as "nodes=3,5,7"."""
     values = [knob.show(value).replace(" ", "") for value in knob.swept or knob.steps]
     separator = "|" if any("," in value for value in values) else ","
     return f"{knob.flag.removeprefix('--')}={separator.join(values)}"

@@ -59,7 +59,7 @@ class Knob:
 
     @property
     def is_sweepable(self) -> bool:
-        """Whether the load can be measured at each of its values."""
+        """Whether a sweep, which measures the load at several values of one knob, can use this knob."""
         return self.name != "load" and self.part not in ("pace", "leader")
 
     @property
@@ -74,7 +74,10 @@ class Knob:
 
     @property
     def is_simulated(self) -> bool:
-        """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
+        """Whether `raftdeck test --simulated` can change it.
+
+        The simulator has its own clients and disks, so it lacks the knobs of the load and most of those of the log.
+        """
         if self.part in ("pace", "timers", "leader", "hardware"):
             return True
         return self.name in ("sync", "batch", "wait_ms", "commit_delay_ms", "nodes")
@@ -97,14 +100,15 @@ class Knob:
         return value
 
     def read(self, given: object) -> Value:
-        """Return the value for a person's text or a program's value. Raises `UsageError`."""
+        """Parse and validate a value, given as text or as a Python value. Raises `UsageError`."""
         if self.name == "load_regions":
             return read_load_regions(given)
         if self.kind == "TEXT":
+            # `show` prints an unset value as a placeholder, such as "(first)". Accept that as "none".
             return read_setting(self.name, NONE if given == self.show("") else given)
         try:
             if self.kind == "POLICY":
-                policy_of_text(str(given))
+                policy_of_text(str(given))  # only to validate it
                 return str(given)
             if self.kind in ("SWITCH", "WORD"):
                 return self._word(str(given).strip().lower())
@@ -121,19 +125,21 @@ class Knob:
         if self.may_be_unlimited and not value:
             return "unlimited"
         if self.kind == "BYTES":
+            # Use the largest unit that divides the value exactly.
             for unit, size in (("MiB", MIB), ("MB", 10**6), ("KiB", 1024), ("kB", 1000)):
                 if value and not value % size:
                     return f"{value // size} {unit}"
         digits = f"{value:.10g}"
         if re.fullmatch(r"[1-9]\d{0,2}\.\d{3}", digits):
-            digits += "0"  # "1.234" could be taken for 1,234
+            digits += "0"  # where a dot separates thousands, "1.234" could be read as 1234
         suffixes = {"BYTES": " B", "MS": " ms", "RATE": "/s", "PERCENT": " %"}
         return digits + suffixes.get(self.kind, "")
 
     def turned(self, value: Value, direction: int) -> Value:
-        """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
+        """Return the next of `steps` above (`direction` 1) or below (-1) a value; the value itself if there is none."""
         if self.kind == "TEXT" and value not in self.steps:
             return self._turned_rate(str(value), direction)
+        # Going down, the steps are reversed, and multiplying by -1 reverses the comparison too.
         steps = self.steps[::direction]
         rank = self._rank(value)
         return next(
@@ -141,25 +147,26 @@ class Knob:
         )
 
     def _turned_rate(self, text: str, direction: int) -> str:
-        """Return a disk or NIC text with its leading rate at the next step up (1) or down (-1).
+        """Move the rate that begins a disk or NIC text to the next step up (1) or down (-1), and keep the rest.
 
-        Other texts have no order, and stay as they are.
+        One step up, "1MB/s,5ms" becomes "2MB/s,5ms". Other texts have no order, and stay as they are.
         """
         if self.name not in ("disk", "nic"):
             return text
         rate_text = re.split("[,;]", text)[0]
         try:
-            rate = read_disk(rate_text).bytes_per_s
-        except ValueError:  # it begins with a selector or a direction
+            rate = read_disk(rate_text).bytes_per_s  # a NIC's rate is written like a disk's
+        except ValueError:  # the text begins with a selector or a direction, not with a rate
             return text
         if rate:
             for step in map(str, self.steps[::direction]):
+                # Skip the step "", which means no emulation and has no rate.
                 if step and (read_disk(step).bytes_per_s - rate) * direction > 0:
                     return step + text.removeprefix(rate_text)
         return text
 
     def warning(self, value: Value) -> str:
-        """Say why a value needs a confirmation; empty if it needs none."""
+        """Return a warning if this value switches syncs off, which the user must confirm; otherwise ""."""
         is_buffered = self.kind == "POLICY" and policy_of_text(str(value)).commit == "buffered"
         return NOT_DURABLE if is_buffered or (self.name, value) == ("sync", "off") else ""
 
@@ -168,11 +175,12 @@ class Knob:
         if self.name in kind.knobs:
             return ""
         reasons = kind.refused_knobs
+        # A kind gives its reasons by knob or by part. These three parts share the reason of another part.
         part = {"records": "load", "timers": "log", "leader": "log"}.get(self.part, self.part)
         return reasons.get(self.name) or reasons.get(part) or kind.not_offered
 
     def lacks_effect(self, knobs: Knobs) -> str:
-        """Say why the knob does not apply with these settings; empty if it does."""
+        """Say which other setting this knob needs before it has any effect; empty if it has one already."""
         if self.name in (*READ_KNOBS, "client_batching", "load_regions") and knobs.writes_records:
             return "it applies only with --load-type keys"
         if self.name == "writers" and knobs.is_poisson:
@@ -183,21 +191,24 @@ class Knob:
             return "it applies only with reads, as with --read-percent 50"
         if self.name in ("round_trips", "client_region", "load_regions") and not knobs.regions:
             return "it applies only with --regions"
-        is_of_log = self.part == "records" and self.name != "load_type"
+        is_only_for_records = self.part == "records" and self.name != "load_type"
         return (
             "it applies only with --load-type records"
-            if is_of_log and not knobs.writes_records
+            if is_only_for_records and not knobs.writes_records
             else ""
         )
 
     def _rank(self, value: Value) -> float:
-        """Return a number that orders the knob's values: a word's position among `steps`, or the number itself."""
+        """Return a number that orders the knob's values: a word's position among `steps`, or the number itself.
+
+        An unknown word comes before all steps, and 0 comes last if it means unlimited.
+        """
         if isinstance(value, str):
             return self.steps.index(value) if value in self.steps else -1
         return float("inf") if self.may_be_unlimited and not value else value
 
     def _word(self, word: str) -> Value:
-        """Return the value of a switch or a word knob for a word in lower case. Raises `ValueError`."""
+        """Return the value that a lower-case word means for a SWITCH or WORD knob. Raises `ValueError`."""
         value = _SWITCH.get(word) if self.kind == "SWITCH" else self.synonyms.get(word, word)
         if value is None or value not in self.steps:
             valid = choices(word, map(self.show, self.steps))
@@ -220,10 +231,12 @@ class Knob:
             else:
                 number = float(read_quantity(given, "ms" if self.kind == "MS" else "count/s"))
         low, high = self.limits
+        # Timers are whole milliseconds, but a time was parsed as a float.
         if self.part == "timers" and type(number) is float and low <= number <= high:
             if not number.is_integer():
                 raise ValueError(f"{reprlib.repr(given)} is not valid; give whole milliseconds")
             number = int(number)
+        # `type`, unlike `isinstance`, refuses True and False.
         if type(number) is int or (type(number) is float and not is_integer):  # noqa: SIM102
             if low <= number <= high or (self.may_be_unlimited and not number):
                 return number
@@ -295,15 +308,16 @@ def check_knobs(names: Iterable[str], kind: NodeKind) -> None:
 
 
 def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:
-    """Return a change with what it implies for a real server, whose disk only power-loss mode can slow down.
+    """Return the changes plus those that they imply for nodes whose disk is emulated by tracing (a real server).
 
-    An emulated disk or a sync time switches the mode on. Switching the mode off resets the sync
-    time. Raises `UsageError` for a change that asks for both.
+    The tracer runs only in power-loss mode. So an emulated disk or a sync time switches that mode on, and switching it
+    off resets the sync time. Raises `UsageError` if the mode is switched off while one of the two needs it.
     """
     if not kind.needs_watcher:
         return dict(changes)
-    preset = merged(texts_of(knobs), {"hardware": changes.get("hardware")})
-    disk = changes.get("disk", preset["disk"])
+    # The disk after the change: the given one, or else that of a given preset, or else the current one.
+    hardware_texts = merged(texts_of(knobs), {"hardware": changes.get("hardware")})
+    disk = changes.get("disk", hardware_texts["disk"])
     if changes.get("power_loss") is False:
         if disk:
             raise UsageError(f"disk: with {kind.flag}, it needs power-loss mode; add --disk none")
@@ -318,7 +332,9 @@ def describe_change(before: Knobs, after: Knobs) -> str:
     """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
     return "; ".join(
         f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
-        for knob in sorted(_ROWS, key=lambda knob: knob.part != "hardware")  # timers only follow it
+        # Hardware comes first, because it may be the cause of changed timers.
+        for knob in sorted(_ROWS, key=lambda knob: knob.part != "hardware")
         if knob.of(before) != knob.of(after)
+        # Name the preset only if there is one; "custom" adds nothing to the single settings.
         and (knob.name != "hardware" or after.hardware in PRESETS)
     )

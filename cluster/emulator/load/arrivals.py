@@ -1,4 +1,7 @@
-"""Poisson arrivals for `cluster.emulator.load.run.Load`, and the bounded queue in which they wait to be sent. In ns."""
+"""Poisson arrivals for `cluster.emulator.load.run.Load`, and the bounded queue in which they wait to be sent.
+
+An *arrival* is the moment at which an operation becomes due. All times are monotonic ns.
+"""
 
 import random
 import threading
@@ -20,13 +23,16 @@ class PoissonArrivals:
     """
 
     def __init__(self, rate: float, now: int, seed: int | None = None) -> None:
+        """`rate` is the mean number of arrivals per second, which begin at `now`."""
         self._per_ns = rate / SECOND
         self._rng = random.Random(seed)
         self.queue_max = min(QUEUE_MAX, max(QUEUE_MIN, round(rate * QUEUE_S)))
         self._lock = threading.Lock()
         self._queue: deque[int] = deque()
+        """When each waiting operation became due, oldest first."""
         self._next_ns = now + self._gap_ns()
         self._unsent = 0.0
+        """How many arrivals found the queue full. It is an estimate, so it may be fractional."""
         self.taken_ns = now
         """When the operation that was taken last became due."""
 
@@ -54,7 +60,8 @@ class PoissonArrivals:
             self._queue.append(self._next_ns)
             self._next_ns += self._gap_ns()
         if self._next_ns <= now:
-            # Drawing each rejected arrival could take a whole core, so their expected number counts.
+            # The queue is full. Drawing each rejected arrival could take a whole core, so count the one that is due,
+            # plus the expected number since then.
             self._unsent += 1 + (now - self._next_ns) * self._per_ns
             self._next_ns = now + self._gap_ns()
 

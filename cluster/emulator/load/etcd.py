@@ -1,7 +1,10 @@
 """A real etcd as the target of the cluster's own load (`cluster.emulator.load.live.Target`).
 
 It uses etcd's JSON gateway, which needs no extra. etcd keeps every revision until its quota of 2 GiB is full, so
-the target compacts the history. That would also take the history of a user's keys, so beside those it stops instead.
+the target compacts the history. That would also delete the history of a user's keys. So if there are any, the target
+does not compact, and stops writing at half the quota.
+
+Each value begins with a *serial*, a number that identifies its put (`cluster.emulator.load.audit`).
 """
 
 import contextlib
@@ -47,6 +50,7 @@ class EtcdTarget:
     """Talks to the leader, and never repeats a put. Any thread may call it."""
 
     def __init__(self, addresses: Sequence[str], *, run_dir: Path | None = None) -> None:
+        """`addresses` are those of etcd's members. `run_dir` is where the cluster publishes its emulated hardware."""
         self._run_dir = run_dir
         self._hardware: Hardware | None = None
         self._read_at_s = 0.0
@@ -54,10 +58,12 @@ class EtcdTarget:
         self._addresses = addresses
         self._connections = Connections()
         self._leader = ""
+        """The leader's address; empty if it must be looked up."""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
         self._unanswered: dict[bytes, bytes] = {}
         """The serial of each key whose last put has no known outcome."""
         self._lock = threading.Lock()
+        """Guards `_marked_revision` and `_written`."""
         self._marked_revision = 0
         """The revision up to which the next compaction goes."""
         self._written = 0
@@ -66,27 +72,30 @@ class EtcdTarget:
         """Whether the load must pause, because it may not compact, and half of etcd's quota is used."""
 
     def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
-        """See `Target`. Raises `ClientError` if there is no leader."""
+        """Send a put to the leader from a worker thread, and return its future. Raises `ClientError` without a leader."""
         return self._threads.submit(self._put, self._find_leader(), key, value)
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """Read keys from the leader. Raises `ClientError`.
+        """Read keys from the leader, so that the load can check for lost writes. Raises `ClientError`.
 
-        All values together would block an emulated NIC. So on emulated hardware the items have no values, except
-        that a key whose put had no answer gets that put's serial number if it was applied.
+        On emulated hardware, fetching all values would saturate the NIC, so the items have none. The exception is a
+        key whose unanswered put was applied: its value is that put's serial.
         """
-        self._leader = ""  # a read follows every change in the cluster
-        if self._is_full:
+        # The load reads after every change in the cluster, so the leader may be new.
+        self._leader = ""
+        if self._is_full:  # check again: the user may have freed space
             self._make_room(self._find_leader(), self._marked_revision)
         if self._is_full:
             raise DefiniteError(_FULL)
         leader = self._find_leader()
+        # A range excludes its end, so end just after the highest key.
         span = encoded(key=min(keys), range_end=max(keys) + b"\0")
         answer = self._call(leader, "kv/range", {**span, "keys_only": bool(self._hardware)})
         items = answer.get("kvs", [])
         if self._hardware:
             items += chain.from_iterable(self._threads.map(self._if_applied, self._unanswered))
         decoded = [item_of(item, KeyValue) for item in items]
+        # An item from `_if_applied` comes later, so it replaces the key's item without a value.
         found = {item.key: item for item in decoded}
         return [found.get(key) for key in keys]
 
@@ -118,9 +127,13 @@ class EtcdTarget:
         ]
 
     def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
-        """Send one put. After every `HISTORY_BYTES`, also compact the history up to the previous such point."""
+        """Send one put and wait for its answer.
+
+        After every `HISTORY_BYTES` written, mark the current revision, and compact the history up to the previous
+        mark.
+        """
         if self._is_full:
-            raise IndefiniteError(_FULL)  # see `_call`
+            raise IndefiniteError(_FULL)  # makes the load call `read`, which checks the quota again
         self._unanswered[key] = value[:SERIAL_BYTES]
         answer = self._call(address, "kv/put", encoded(key=key, value=value))
         self._unanswered.pop(key, None)
@@ -138,7 +151,10 @@ class EtcdTarget:
         return Outcome(OutcomeCode.OK, revision)
 
     def _make_room(self, address: str, revision: int) -> None:
-        """Compact the history up to a revision. If a user has keys too, only check whether etcd is half full."""
+        """Compact etcd's history up to `revision`, unless a user has keys in it too.
+
+        In that case their history must stay, so only set `_is_full` if more than half of the quota is in use.
+        """
         spans = (
             {**encoded(key=start, range_end=end), "count_only": True} for start, end in _OTHER_KEYS
         )
@@ -147,6 +163,7 @@ class EtcdTarget:
         )
         if has_user_keys:
             status = self._call(address, "maintenance/status", {})
+            # If etcd reports no positive quota, assume its default.
             quota = max(0, int(status.get("dbSizeQuota", 0))) or QUOTA_BYTES
             self._is_full = int(status.get("dbSizeInUse", 0)) > quota // 2
         else:
@@ -154,7 +171,11 @@ class EtcdTarget:
             self._call(address, "kv/compaction", {"revision": revision})
 
     def _find_leader(self) -> str:
-        """Return the leader's address. If it is unknown, ask all members, and take the claim with the highest term."""
+        """Return the leader's address. Raises `DefiniteError` if no member leads.
+
+        If the address is not cached, ask all members. A deposed leader may still claim to lead, so the highest term
+        wins.
+        """
         if not self._leader:
             self._connections.close()  # a member may have restarted
             claims = []
@@ -177,6 +198,7 @@ class EtcdTarget:
 
         Every failure raises `IndefiniteError`. The load then reads its keys back, which also finds the new leader.
         """
+        # Emulated hardware needs longer timeouts. It can change while the load runs, so reread it regularly.
         now_s = monotonic()
         if self._run_dir is not None and now_s >= self._read_at_s:
             self._hardware = read_machines(self._run_dir)

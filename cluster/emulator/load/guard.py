@@ -20,11 +20,12 @@ CHECK_INTERVAL_S: Final = 1.0
 
 
 class LoadGuard:
-    """Watches one data directory."""
+    """Watches a cluster's data directory and its knobs, the settings that a user changes while it runs."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._knobs = Knobs()
+        """The knobs at the last call, to notice changes."""
         self._knobs_changed_s = 0.0
         self._next_check_s = 0.0
         self._first_bytes = 0
@@ -33,11 +34,15 @@ class LoadGuard:
         """How many nodes have existed since then. The files of a removed node stay."""
 
     def reason_to_stop(self, knobs: Knobs, now_s: float) -> str:
-        """Return why the load must stop; empty if it may go on."""
-        if knobs.load and not self._knobs.load:
+        """Return why the load must stop; empty if it may go on. Call it regularly, also while the load is off.
+
+        The load stops if nobody has changed a knob for long, if the disk is nearly full, or if the files grew too
+        much.
+        """
+        if knobs.load and not self._knobs.load:  # just switched on: growth is measured from here
             self._first_bytes = self._stored_bytes()
             self._nodes = knobs.nodes
-        else:
+        else:  # each added node raises the allowance, and a removed one does not lower it
             self._nodes += max(0, knobs.nodes - self._knobs.nodes)
         if knobs != self._knobs:
             self._knobs = knobs
@@ -57,4 +62,5 @@ class LoadGuard:
         return ""
 
     def _stored_bytes(self) -> int:
+        """Return the disk space that the cluster's files occupy. `st_blocks` counts units of 512 bytes."""
         return sum(file.st_blocks * 512 for file in file_states(self._data_dir.resolve()))

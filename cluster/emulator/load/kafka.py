@@ -31,21 +31,26 @@ _CONFIG: Final = {
 
 
 class KafkaTarget:
-    """Any thread may call it. A key's version is the number of its acknowledged records that were not lost."""
+    """Makes a Kafka topic look like a key-value store to the load. Any thread may call it.
+
+    A key's version is the number of its acknowledged records that were not lost.
+    """
 
     def __init__(self, servers: str) -> None:
+        """`servers` are Kafka's bootstrap servers."""
         self._servers = servers
         self._producer: Any = None
+        """Connected by the first `read`, which the load calls before its first put."""
         self._answers = ThreadPoolExecutor(1)
-        """An answer starts the next put, which may block, so it must leave the producer's thread."""
+        """Completes the futures of puts. That starts the next put, which may block, so it needs its own thread."""
         self._records = AcknowledgedRecords()
 
     def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
-        """Send a put as a record. The future completes on the thread for answers, not on the producer's."""
+        """Send a put as a record, and return its future, which completes on the thread of `_answers`."""
         done: Future[Outcome] = Future()
         try:
             sent = self._producer.send(TOPIC, value, key, partition=0)
-        except KafkaError as error:
+        except KafkaError as error:  # nothing was sent, so the put has definitely failed
             self._answers.submit(done.set_exception, DefiniteError(f"Kafka: {error}"))
             return done
 
@@ -60,9 +65,10 @@ class KafkaTarget:
         return done
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """Append a marker to find the end of the log, and return the keys with the records that it still has.
+        """Return the keys, with versions that count the acknowledged records which Kafka still has.
 
-        Only the sum of the versions is exact, and a put with an unknown outcome is left out.
+        An empty marker record finds the end of the log; records beyond that end are lost. Their keys are unknown, so
+        only the sum of the versions is exact. A put with an unknown outcome is not counted.
         """
         try:
             self._producer = self._producer or self._connect()
@@ -70,12 +76,13 @@ class KafkaTarget:
             end = marker.get(2 * DELIVERY_MS / 1000).offset
         except KafkaError as error:
             raise IndefiniteError(f"Kafka: {error}") from None
+        # Only the thread of `_answers` may use `_records`. The dict maps the only partition to its end.
         return self._answers.submit(self._records.read, keys, {0: end}).result()
 
     def close(self) -> None:
-        """See `Target`."""
+        """Disconnect at once, without waiting for unsent records."""
         if self._producer is not None:
-            with contextlib.suppress(KafkaError):  # it has records that it could not send
+            with contextlib.suppress(KafkaError):  # raised if the producer has unsent records
                 self._producer.close(0)
         self._answers.shutdown()
 
@@ -91,7 +98,7 @@ class KafkaTarget:
             **common,
             acks="all",
             enable_idempotence=False,
-            max_in_flight_requests_per_connection=1,
+            max_in_flight_requests_per_connection=1,  # so that acknowledged offsets only rise
             delivery_timeout_ms=DELIVERY_MS,
             max_block_ms=REQUEST_MS,
             reconnect_backoff_max_ms=500,
@@ -100,4 +107,5 @@ class KafkaTarget:
         )
 
     def _acked(self, done: Future[Outcome], key: bytes, offset: int) -> None:
+        """Count a record that partition 0 has acknowledged, and complete the future of its put."""
         done.set_result(self._records.add(key, 0, offset))
