@@ -21,24 +21,25 @@ _NODE_WIDTH: Final = 5
 def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the table in a box of exactly `size`. The selected group is always visible."""
     frame = picture.frame
-    inner = size.inner_width
+    inner_width = size.inner_width
     title: list[Span] = [("Raft groups", "title")]
     if frame is None:
         return box(title, [], *size)
     if not has_roles(frame):
         words = "No node has sent a status. A program that reports its role and term appears here, as this one does:"
-        return box(title, advice(words, inner, "lesson --copy reference"), *size)
+        return box(title, advice(words, inner_width, "lesson --copy reference"), *size)
     nodes = [node_frame.node for node_frame in listed(frame)]
-    nodes = nodes if inner >= _COLUMNS_WIDTH + _NODE_WIDTH * len(nodes) else []
-    below = _below(frame, inner)
-    room = max(1, size.inner_height - 1 - len(below))
-    first = first_shown(view.group, frame.groups, room)
-    shown = range(first, min(frame.groups, first + room))
+    # Each node gets a column with its role, but only if all nodes fit.
+    nodes = nodes if inner_width >= _COLUMNS_WIDTH + _NODE_WIDTH * len(nodes) else []
+    footer = _below(frame, inner_width)
+    group_rows = max(1, size.inner_height - 1 - len(footer))
+    first = first_shown(view.group, frame.groups, group_rows)
+    shown = range(first, min(frame.groups, first + group_rows))
     columns = [*_COLUMNS, *(Column(frame.names(node)) for node in nodes)]
     lines = [_cells(picture, frame, group, nodes) for group in shown]
     if frame.groups > 1:
         title.append((f"  {shown[0]} to {shown[-1]} of {frame.groups:,}", "dim"))
-    rows = [*table(columns, lines, inner, view.group - first), *below]
+    rows = [*table(columns, lines, inner_width, view.group - first), *footer]
     return box(title, rows, *size, ("↑↓ select · enter shows it" if frame.groups > 1 else ""))
 
 
@@ -49,19 +50,20 @@ def _below(frame: ClusterFrame, width: int) -> list[Row]:
     if frame.groups == 1:
         words = "One group has all keys. To see several groups, each with its own leader:"
         return advice(words, width, "up sharded --groups 8 --detach", "dash sharded")
-    led = [frame.leader(group) for group in range(frame.groups)]
+    leaders = [frame.leader(group) for group in range(frame.groups)]
     counts = (
-        f"{frame.names(node_frame.node)}:{led.count(node_frame.node)}"
+        f"{frame.names(node_frame.node)}:{leaders.count(node_frame.node)}"
         for node_frame in listed(frame)
     )
     rows = [(), *paragraph(f"Led by  {' '.join(counts)}", width)]
-    reported = max(
+    # With many groups, a node's status has only some of them.
+    groups_per_status = max(
         (len(node_frame.snapshot.groups) for node_frame in frame.nodes if node_frame.snapshot),
         default=0,
     )
-    if 0 < reported < frame.groups:
+    if 0 < groups_per_status < frame.groups:
         rows += paragraph(
-            f"The dashboard gets {reported} groups at a time, active ones first.", width
+            f"The dashboard gets {groups_per_status} groups at a time, active ones first.", width
         )
     return rows
 
@@ -72,33 +74,34 @@ def _is_reported(frame: ClusterFrame, group: int) -> bool:
 
 
 def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) -> list[Span | str]:
-    """Return a group's metrics, and the role that each of `nodes` has in it."""
+    """Return a group's row: its metrics in the order of `_COLUMNS`, then the role that each of `nodes` has in it."""
     if not _is_reported(frame, group):
         return [str(group), *[UNKNOWN] * 6, ("no report", "dim"), *[UNKNOWN] * len(nodes)]
     leader = frame.leader(group)
-    present = len(frame.present(group))
-    state = None if leader is None else frame.node(leader).group(group)
+    present_count = len(frame.present(group))
+    leader_state = None if leader is None else frame.node(leader).group(group)
     has_quorum = not frame.lacks_quorum(group)
-    voters = f"{present}/{len(frame.deciding(group))}", "text" if has_quorum else "cut"
+    voters = f"{present_count}/{len(frame.deciding(group))}", "text" if has_quorum else "cut"
     roles = standings(frame, group) if nodes else {}
     signs = [(roles[node].sign, roles[node].style) for node in nodes]
     commit = count(commit_index(frame, group))
-    word: Span = ("NO LEADER" if has_quorum else "NO QUORUM", "bad")
+    state_cell: Span = ("NO LEADER" if has_quorum else "NO QUORUM", "bad")
     if frame.is_leader_unknown(group):
-        word = ("late", "stale")
+        state_cell = ("late", "stale")
         voters = (UNKNOWN, "dim")
-    if leader is None or state is None:
-        return [str(group), UNKNOWN, UNKNOWN, commit, UNKNOWN, UNKNOWN, voters, word, *signs]
+    if leader is None or leader_state is None:
+        return [str(group), UNKNOWN, UNKNOWN, commit, UNKNOWN, UNKNOWN, voters, state_cell, *signs]
     if has_quorum:
-        word = ("quiescent", "dim") if state.quiescent else ("active   ", "text")
+        # "active" is padded, so that the column keeps its width when the state changes.
+        state_cell = ("quiescent", "dim") if leader_state.quiescent else ("active   ", "text")
     return [
         str(group),
         (f"{ROLES['leader'].sign} {frame.names(leader)}", "leader"),
-        str(state.term),
+        str(leader_state.term),
         commit,
         scaled(picture.history.commit_rate(group, picture.now_ms), width=9),
-        scaled(state.last - state.commit, width=9),
+        scaled(leader_state.last - leader_state.commit, width=9),
         voters,
-        word,
+        state_cell,
         *signs,
     ]

@@ -1,4 +1,8 @@
-"""The page of keys: the first keys of the selected node's map, and the metrics of each node's copy."""
+"""The page of keys: the first keys of the selected node's map, and the metrics of each node's copy.
+
+The map is the replicated key-value store, of which each node has a copy. Frames have no keys, so they are read from
+the running node, as a `Listing`.
+"""
 
 from typing import Final, NamedTuple
 
@@ -43,58 +47,67 @@ class Listing(NamedTuple):
 def map_page(
     picture: Picture, view: View, size: Size, listing: Listing | None = None
 ) -> tuple[Row, ...]:
-    """Return two boxes of exactly `size`. Without a `listing`, this dashboard may not read keys."""
+    """Return the page in exactly `size`: the box of keys above the box of each node's copy.
+
+    `listing` is None if this dashboard may not read keys.
+    """
     frame = picture.frame
-    inner = size.inner_width
+    inner_width = size.inner_width
     if frame is None:
         return box([("Keys", "title")], [], *size)
     if frame.kind.lacks("keys"):
         words = "Your program keeps its own data. This page lists the keys of raftdeck's nodes:"
-        return box([("Keys", "title")], advice(words, inner, "demo"), *size)
+        return box([("Keys", "title")], advice(words, inner_width, "demo"), *size)
+    # Two borders and the column titles take 3 rows. The copies get at most 2/5 of the page.
     copies_height = min(len(frame.nodes) + 3, size.height * 2 // 5)
     copies = _copies(frame, view, Size(size.width, copies_height)) if copies_height > 3 else ()
     keys_size = Size(size.width, size.height - len(copies))
     title: list[Span] = [(f"Keys on {frame.names(view.selected)}", "title")]
     if view.prefix:
         title.append((f" / {view.prefix}", "warn"))
-    if (why := _why_none(picture, frame, view, listing, inner)) or listing is None:
-        return (*box(title, why, *keys_size), *copies)
+    if (explanation := _why_none(picture, frame, view, listing, inner_width)) or listing is None:
+        return (*box(title, explanation, *keys_size), *copies)
     if listing.has_more:
         title.append((f"  the first {len(listing.keys):,}", "dim"))
     if (age_ms := picture.now_ms - listing.unix_ms) > RECENT_MS:
         title.append((f"  read {duration(age_ms)} ago", "warn"))
-    rows = _warning(frame, view, inner)
-    room = max(1, keys_size.inner_height - 1 - len(rows))
-    first = max(0, min(view.scroll, len(listing.keys) - room))
+    rows = _warning(frame, view, inner_width)
+    key_rows = max(1, keys_size.inner_height - 1 - len(rows))
+    first = max(0, min(view.scroll, len(listing.keys) - key_rows))
     if listing.keys:
-        rows += _keys(listing.keys[first : first + room], inner)
+        rows += _keys(listing.keys[first : first + key_rows], inner_width)
     elif view.prefix:
-        rows += advice("No key begins with this prefix; esc removes it.", inner)
+        rows += advice("No key begins with this prefix; esc removes it.", inner_width)
     else:
         command = f"kv put colour blue -c {frame.name}"
-        rows += advice("This copy has no keys. Write one in another terminal:", inner, command)
-    return Scrolled((*box(title, rows, *keys_size, "/ prefix"), *copies), len(listing.keys) - room)
+        rows += advice(
+            "This copy has no keys. Write one in another terminal:", inner_width, command
+        )
+    return Scrolled(
+        (*box(title, rows, *keys_size, "/ prefix"), *copies), len(listing.keys) - key_rows
+    )
 
 
 def _why_none(
     picture: Picture, frame: ClusterFrame, view: View, listing: Listing | None, width: int
 ) -> list[Row]:
-    """Say why the keys are not known; empty if they are."""
+    """Return rows that explain why no keys can be shown; no rows if `listing` can be shown."""
     name = frame.names(view.selected)
-    wanted = (view.selected, view.prefix)
-    is_wanted = listing is not None and (listing.node, listing.prefix) == wanted
+    selection = (view.selected, view.prefix)
+    matches_selection = listing is not None and (listing.node, listing.prefix) == selection
     is_recent = listing is not None and -FRAME_MS <= picture.now_ms - listing.unix_ms <= RECENT_MS
     if view.mode == "replay":
         words = "A recording has only the metrics below. A running cluster shows its keys:"
         return advice(words, width, "demo")
-    if view.mode == "held" and not (is_wanted and is_recent):
+    # A paused screen shows a past moment, so it can use only a listing from about that moment.
+    if view.mode == "held" and not (matches_selection and is_recent):
         return advice("Keys are read only in the present; G returns to it.", width)
     if listing is None:
         words = "This view may not read keys and values. A terminal on the cluster's machine can:"
         return advice(words, width, f"dash {frame.name}")
     if not any(node_frame.fresh for node_frame in frame.nodes if node_frame.node == view.selected):
         return advice(f"{name} does not answer; ↑↓ selects another node's copy.", width)
-    if not is_wanted:
+    if not matches_selection:
         return paragraph("reading …", width)
     if listing.problem:
         return paragraph(f"The keys of {name} cannot be read: {listing.problem}", width, "warn")
@@ -102,7 +115,7 @@ def _why_none(
 
 
 def _warning(frame: ClusterFrame, view: View, width: int) -> list[Row]:
-    """Warn if the selected node is not part of a quorum with a leader."""
+    """Warn that the selected node's keys may be outdated, unless it is known to be in a quorum with a leader."""
     present = frame.present(view.group)
     if frame.is_leader_unknown(view.group) or view.selected in frame.late(view.group):
         why = "A status is late"
@@ -140,6 +153,7 @@ def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
 def _value(item: ListedKey) -> Span:
     """Return the start of a value. Binary data is shown in hexadecimal."""
     is_cut = item.value_bytes > len(item.value)
+    # Bytes that are not UTF-8 become U+FFFD. That character or a NUL marks the value as binary.
     text = item.value.decode(errors="replace")
     text = text.removesuffix("\ufffd") if is_cut else text  # the cut may divide a character
     if "\0" in text or "\ufffd" in text:
@@ -150,7 +164,7 @@ def _value(item: ListedKey) -> Span:
 
 
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
-    """Draw the metrics that the nodes report. Only an engine on disk has a write amplification."""
+    """Draw the box with the metrics of each node's copy of the map. Only an engine on disk has the columns of writes."""
     shown = nodes_shown(frame, view, size.inner_height - 1)
     roles = standings(frame, view.group)
     maps = filter(None, map(_reported_map, frame.nodes))
@@ -165,6 +179,7 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     for node_frame in shown:
         snapshot = _reported_map(node_frame)
         texts = _figures(snapshot) if snapshot else {}
+        # A node that does not answer shows its last metrics dimmed, except its clients' watches.
         figures = {
             title: (text, "text" if node_frame.fresh else "dim")
             for title, text in texts.items()
@@ -196,6 +211,7 @@ def _figures(snapshot: MapSnapshot) -> dict[str, str]:
         "watches": count(snapshot.watchers),
         "leases": count(snapshot.leases),
         "write amplification": amplification(snapshot) if snapshot.user_bytes else UNKNOWN,
+        # `oldest` is the oldest revision that can still be read.
         "revisions kept": count(snapshot.revision - max(0, snapshot.oldest - 1)),
         "engine received": byte_size(snapshot.user_bytes),
         "engine wrote": byte_size(snapshot.written_bytes),

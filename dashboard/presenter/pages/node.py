@@ -1,6 +1,8 @@
 """The page for one node: its process, groups, log files, threads and last output.
 
-A `NodeContext` is one node at the shown moment.
+A `NodeContext` is one node at the shown moment. A node's `snapshot` is the newest status of its present process (not
+a Raft snapshot), and `reported` falls back to that of an earlier process. `fresh` means that it has answered lately.
+A user's program or a real server runs as the `child` of a wrapper process.
 """
 
 from collections.abc import Sequence
@@ -79,24 +81,29 @@ def node_page(
     if node_files is None or node_files.node != node_frame.node:
         node_files = NodeFiles(node_frame.node)
     if frame.kind.child:
-        node_files = replace(node_files, threads=())  # they are the host's
-    inner = size.inner_width
+        node_files = replace(node_files, threads=())  # they are the wrapper's threads
+    inner_width = size.inner_width
     room = size.inner_height
-    crash = (
+    crash_log = (
         node_frame.process.last_log[-4:] if node_frame.process.state is ProcessState.CRASHED else ()
     )
-    rows = _output("Why it crashed", crash, inner, "cut")
-    rows += _columns(cells.node_contexts(picture, frame, view)[node_frame.node], node_files, inner)
-    rows += _output("Last output", node_files.log, inner, "text")
+    rows = _output("Why it crashed", crash_log, inner_width, "cut")
+    rows += _columns(
+        cells.node_contexts(picture, frame, view)[node_frame.node], node_files, inner_width
+    )
+    rows += _output("Last output", node_files.log, inner_width, "text")
     first = max(0, min(view.scroll, len(rows) - room))
-    more = (
+    position = (
         f"{first + 1}-{min(len(rows), first + room)} of {len(rows)} · " if len(rows) > room else ""
     )
-    return Scrolled(box(title, rows[first:], *size, f"{more}↑↓ node"), len(rows) - room)
+    return Scrolled(box(title, rows[first:], *size, f"{position}↑↓ node"), len(rows) - room)
 
 
 def _columns(context: cells.NodeContext, files: NodeFiles, inner: int) -> list[Row]:
-    """Arrange the sections of a node's details in one to three columns. No section moves when another appears."""
+    """Arrange the sections of a node's details in one to three columns, within `inner` cells.
+
+    An empty section still takes its turn, so no section changes its column when another appears.
+    """
     frame = context.frame
     view = context.view
     node_frame = context.node_frame
@@ -107,19 +114,19 @@ def _columns(context: cells.NodeContext, files: NodeFiles, inner: int) -> list[R
         column_count = 2
     width = inner // column_count
     if are_roles_inferred(frame):
-        raft = "Inferred from messages"
+        raft_title = "Inferred from messages"
     elif frame.server:
-        raft = f"Status of {frame.server}"
+        raft_title = f"Status of {frame.server}"
     else:
-        raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
+        raft_title = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
     threads = [(thread.name, f"{thread.cpu_ms / 1000:,.1f} s") for thread in files.threads]
     if frame.has_watched_disks:
-        storage = "Disk", labelled(_disk_values(context), width - 1)
+        storage_section = "Disk", labelled(_disk_values(context), width - 1)
     else:
-        storage = "Write-ahead log", labelled(_wal_values(context), width - 1)
+        storage_section = "Write-ahead log", labelled(_wal_values(context), width - 1)
     sections = [
-        (raft, labelled(_raft_values(node_frame, frame, view.group), width - 1)),
-        storage,
+        (raft_title, labelled(_raft_values(node_frame, frame, view.group), width - 1)),
+        storage_section,
         ("Process", labelled(_process_values(node_frame, frame), width - 1)),
         ("Followers", _followers(node_frame, view, frame.names, width)),
         ("Threads: CPU time", labelled(threads, width - 1)),
@@ -185,8 +192,10 @@ def _process_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
 
 
 def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Values:
-    """Return a group's state on a node. A user's program reports only a part of it."""
-    if frame.kind.is_polled:
+    """Return a node's labelled Raft state in one group: role, term, indexes and timers, as far as it reports them."""
+    if (
+        frame.kind.is_polled
+    ):  # a real server; `around` keeps only the servers of this node's part of the system
         return _server_values(node_frame, frame.around(node_frame.node))
     state = node_frame.last_group(group)
     names = frame.names
@@ -196,9 +205,10 @@ def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Valu
     if state.quiescent:
         role += " (quiescent)"
     campaigns = count(state.elections)
+    # The count includes PreVotes unless the node says that they are off; None is unknown.
     if frame.kind.runs_raft and not (node_frame.reported and node_frame.reported.pre_vote is False):
         campaigns += ", with PreVotes"
-    known = [
+    values = [
         ("role", role),
         ("term", str(state.term)),
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
@@ -206,45 +216,52 @@ def _raft_values(node_frame: NodeFrame, frame: ClusterFrame, group: int) -> Valu
         ("last index", count(state.last)),
     ]
     if frame.kind.reports_log:
-        known.append(("durable index", count(state.durable)))
-    known.append(("commit index", count(state.commit)))
+        values.append(("durable index", count(state.durable)))
+    values.append(("commit index", count(state.commit)))
     if not are_roles_inferred(frame):
-        known.append(("applied index", count(state.applied)))
-    known.append(("campaigns", campaigns))
+        values.append(("applied index", count(state.applied)))
+    values.append(("campaigns", campaigns))
     if frame.kind.reports_log:
-        known += _log_extent(state)
+        values += _log_extent(state)
     if node_frame.snapshot is None or not node_frame.fresh:
-        last = [(label, (text, "stale")) for label, text in known]
-        return [("state", ("as last reported", "warn")), *last]
+        stale_values = [(label, (text, "stale")) for label, text in values]
+        return [("state", ("as last reported", "warn")), *stale_values]
     if frame.kind.exposes_timers:
         due = "heartbeat in" if state.role == "leader" else "election in"
-        known += [
+        values += [
             (due, UNKNOWN if state.timer_ns < 0 else duration(state.timer_ns / 1e6)),
             *_timeouts(node_frame.snapshot, state.timer_ns),
             ("shared stalls", count(state.shared_stalls)),
         ]
     if state.votes:
-        known.append(("votes from", " ".join(map(names, state.votes))))
+        values.append(("votes from", " ".join(map(names, state.votes))))
     if len(groups := node_frame.snapshot.groups) > 1:
-        leads = sum(group_state.role == "leader" for group_state in groups)
+        led_count = sum(group_state.role == "leader" for group_state in groups)
         quiescent = sum(group_state.quiescent for group_state in groups)
-        among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
-        known += [("leads", f"{leads} {among}"), ("quiescent", f"{quiescent} {among}")]
-    return [*known]
+        # With many groups, a status has only some of them.
+        of_total = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
+        values += [("leads", f"{led_count} {of_total}"), ("quiescent", f"{quiescent} {of_total}")]
+    return [*values]
 
 
 def _log_extent(state: GroupSnapshot) -> list[tuple[str, str]]:
-    """Return where a log begins, and from which index it has each of its last terms."""
+    """Return the labelled first index of a node's log, and its latest terms, each with the index at which it begins."""
+    # `start` is the last index that compaction has replaced with a snapshot; 0 if there is none.
     begins = f"{state.start + 1:,}"
     if state.start:
         begins += " (snapshot)"
+    # `state.log` alternates the first index and the term of each run of entries with one term.
     runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
     terms = ", ".join(f"{term} from {first_index:,}" for first_index, term in runs)
     return [("log begins at", begins), ("terms in log", terms or UNKNOWN)]
 
 
 def _timeouts(snapshot: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
-    """Return the range of the election timeout, and what has made it longer. An old recording has only its lower end."""
+    """Return the labelled range of the election timeout, and notes if it is longer than configured.
+
+    "stretched": the node has lengthened all its timeouts. "extended": the running timer, with `left_ns` to go,
+    exceeds the range. An old recording has only the lower end of the range.
+    """
     low, high = snapshot.election_timeout_ns, snapshot.election_timeout_max_ns
     upper = f"to {duration(high / 1e6)}" if high else "or more"
     rows = [("timeout", f"{duration(low / 1e6)} {upper}")]
@@ -264,6 +281,7 @@ def _catch_up_rows(node_frame: NodeFrame, width: int) -> list[Row]:
     """Describe a node's last catch-up: its outcome, and each of its phases."""
     if (catch_up := node_frame.way_back) is None:
         return []
+    # "waiting for a leader" is shortened, because the longest label sets the width of all labels.
     phases = [
         (phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in catch_up.phases
     ]
@@ -277,23 +295,23 @@ def _server_values(node_frame: NodeFrame, frame: ClusterFrame) -> Values:
     """Return the labelled status of a real server, such as etcd, without the values that its kind never reports."""
     state = node_frame.last_group()
     server = node_frame.server
-    known = [("ready", UNKNOWN)]
+    texts = [("ready", UNKNOWN)]
     if server:
-        known = [("ready", "yes" if server.ready else "no")]
+        texts = [("ready", "yes" if server.ready else "no")]
         if server.version:
-            known.append(("version", server.version))
+            texts.append(("version", server.version))
     if reports_roles(frame):
-        known.append(("role", state.role if state else UNKNOWN))
+        texts.append(("role", state.role if state else UNKNOWN))
     if reports_figure(frame, "term"):
-        known.append(("term", count(node_frame.figure("term"))))
+        texts.append(("term", count(node_frame.figure("term"))))
     if reports_figure(frame, "leader"):
         leader = node_frame.figure("leader")
-        known.append(("leader", frame.names(leader) if leader else UNKNOWN))
+        texts.append(("leader", frame.names(leader) if leader else UNKNOWN))
     for name in ("last", "commit", "applied"):
         if reports_figure(frame, name):
-            known.append((f"{name} index", count(node_frame.figure(name))))
+            texts.append((f"{name} index", count(node_frame.figure(name))))
     style = "text" if node_frame.fresh else "stale"
-    values: Values = [(label, (text, style)) for label, text in known]
+    values: Values = [(label, (text, style)) for label, text in texts]
     if server:
         values += [
             ("problem", (text, "warn")) for text in (server.problem, *server.bypasses) if text
@@ -305,6 +323,7 @@ def _disk_values(context: cells.NodeContext) -> Values:
     """Return the metrics of all files of a watched server or program."""
     if (disk := context.disk) is None:
         return [("state", "no report")]
+    # The latencies are dim, as old values, if no fsync ended in the last second.
     latency_style = "text" if context.syncs else "dim"
     return [
         ("disk MB/s", cells.wal_rate(context)),
@@ -332,7 +351,7 @@ def _disk_values(context: cells.NodeContext) -> Values:
 
 
 def _wal_values(context: cells.NodeContext) -> Values:
-    """Return the metrics of the log. Its rates are those of the first screen."""
+    """Return the labelled metrics of a node's WAL. A real server has only rates, and a dead node has no rates."""
     frame = context.frame
     node_frame = context.node_frame
     if frame.kind.is_polled:
@@ -349,16 +368,18 @@ def _wal_values(context: cells.NodeContext) -> Values:
     if node_frame.reported is None:
         return [("state", "no report; w shows its files")]
     wal = node_frame.reported.wal
-    stored = [
+    positions = [
         ("written to", position_text(wal.head_position).lstrip("0")),
         ("durable to", position_text(wal.durable_position).lstrip("0")),
         ("segments", f"{wal.segments} in use, {wal.spares} spare"),
     ]
     if node_frame.snapshot is None:
-        last = [(label, (text, "stale")) for label, text in stored]
-        return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
+        stale_values = [(label, (text, "stale")) for label, text in positions]
+        return [("state", ("as last reported", "warn")), *stale_values, ("files", "w shows them")]
+    # The latencies are dim, as old values, if no fsync ended in the last second.
     latency_style = "text" if context.syncs else "dim"
     (p50_ns, p99_ns) = node_frame.fsync_times_ns or (0, 0)
+    # The totals include the distributed log, which the node stores apart from the Raft WAL.
     dlog = node_frame.snapshot.dlog or DlogSnapshot()
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
@@ -368,7 +389,7 @@ def _wal_values(context: cells.NodeContext) -> Values:
         ("fsync p50", (f"{p50_ns / 1e6:.2f} ms", latency_style) if p50_ns else UNKNOWN),
         ("fsync p99", (f"{p99_ns / 1e6:.2f} ms", latency_style) if p99_ns else UNKNOWN),
         ("not durable", byte_size(wal.queued_bytes)),
-        *stored,
+        *positions,
         ("recycled", count(wal.recycled)),
         ("total written", byte_size(wal.bytes_written + dlog.written_bytes)),
         ("total entries", count(wal.entries + dlog.written_records)),
@@ -393,7 +414,11 @@ def _followers(node_frame: NodeFrame, view: View, names: NodeNames, width: int) 
 
 
 def _network(node_frame: NodeFrame, width: int) -> list[Row]:
-    """Return a node's traffic since its start: a table by socket, and counts of frames and requests."""
+    """Return a node's traffic since its start: a table by socket, and counts of frames and requests.
+
+    Here a frame is a network message. A real server has no rows, because raftdeck does not count its traffic in this
+    way.
+    """
     if node_frame.snapshot is None or node_frame.server:
         return []
     traffic = node_frame.snapshot.traffic
@@ -425,4 +450,5 @@ def _files(files: NodeFiles, width: int) -> list[Row]:
         return []
     columns = Column("name", "left", width_max=width - 10), Column("size")
     rows = table(columns, [(name, byte_size(size)) for name, size in files.files], width)
+    # The directory takes the place of the table's row of titles.
     return [*wrapped([(f" {files.directory}", "dim")], width - 1, indent=1), *rows[1:]]

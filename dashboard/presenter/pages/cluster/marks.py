@@ -1,6 +1,6 @@
 """Marks a chart of the last minute with faults, restarts, new leaders and changes of settings.
 
-A cell is one column of the chart.
+A cell is one column of the chart. A mark is the symbol of an event, such as ✖, above the cell of its time.
 """
 
 from collections.abc import Sequence
@@ -17,6 +17,7 @@ from dashboard.presenter.view import Picture
 
 _WORDS: Final = MARKS | {TUNED: "setting changed"}
 _OWN_TEXT: Final = (TUNED, "fault")
+"""The kinds of events whose label comes from the event's text, and not from `_WORDS`."""
 _LABEL_CELLS_MIN: Final = 8
 
 
@@ -26,17 +27,18 @@ def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dic
     A failover is shorter than a cell, so an event moves to the left if a newer one has its cell.
     Events of one kind in one cell get one mark.
     """
-    found: dict[tuple[int, str], list[Event]] = {}
+    by_cell_and_kind: dict[tuple[int, str], list[Event]] = {}
+    # The newest event comes first, so the marks are placed from right to left.
     for cell, event in recent_events(picture, cells, step_ms):
         if event.kind in _WORDS and event.group in (None, group):
-            found.setdefault((cell, event.kind), []).append(event)
+            by_cell_and_kind.setdefault((cell, event.kind), []).append(event)
     marks = {}
     leftmost_mark = cells
-    for (cell, kind), events in found.items():
+    for (cell, kind), events in by_cell_and_kind.items():
         mark = events[0]
-        nodes = len({event.node for event in events})
-        if kind not in _OWN_TEXT and nodes > 1:
-            mark = replace(mark, node=None, text=f"{nodes} nodes {_WORDS[kind]}")
+        node_count = len({event.node for event in events})
+        if kind not in _OWN_TEXT and node_count > 1:
+            mark = replace(mark, node=None, text=f"{node_count} nodes {_WORDS[kind]}")
         leftmost_mark = min(cell, leftmost_mark - 1)
         if leftmost_mark >= 0:
             marks[leftmost_mark] = mark
@@ -44,7 +46,11 @@ def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dic
 
 
 def draw_marks(lines: Sequence[list[Span]], marks: dict[int, Event], picture: Picture) -> None:
-    """Put the signs into the top line, with a dotted line below, and words on the right where they hide nothing."""
+    """Draw the marks into the chart's `lines` (top line first), in place.
+
+    Each mark gets its symbol in the top line, a dotted line below it, and a label if the cells to its right are
+    blank.
+    """
     top = lines[0]
     for cell, event in marks.items():
         top[cell] = event_sign(event.kind)
@@ -55,8 +61,10 @@ def draw_marks(lines: Sequence[list[Span]], marks: dict[int, Event], picture: Pi
         labels.append(_label(event, picture))
         if cell + 1 in marks:  # adjacent marks share their words
             continue
-        after = "".join(sign for sign, _ in top[cell + 1 :])
-        if (room := len(after) - len(after.lstrip()) - 1) >= _LABEL_CELLS_MIN:
+        text_to_the_right = "".join(sign for sign, _ in top[cell + 1 :])
+        if (
+            room := len(text_to_the_right) - len(text_to_the_right.lstrip()) - 1
+        ) >= _LABEL_CELLS_MIN:
             words = clip(f" {one_cell(', '.join(labels))}", room)
             style = "mark" if event.kind == TUNED else "text"
             top[cell + 1 : cell + 1 + len(words)] = [(sign, style) for sign in words]
@@ -73,7 +81,7 @@ def _label(event: Event, picture: Picture) -> str:
 
 
 def legend(marks: dict[int, Event], room: int) -> str:
-    """Explain the signs: "✖ killed ▲ elected". If `room` is short, those of the oldest events are left out."""
+    """Return the legend of the marks: "✖ killed ▲ elected". To fit `room` cells, it drops the oldest kinds first."""
     kinds = dict.fromkeys(event.kind for event in reversed(marks.values()))
     parts = [f"{event_sign(kind)[0]} {_WORDS[kind]}" for kind in kinds]
     while len(" ".join(parts)) > room and parts:

@@ -17,34 +17,35 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
     title = _title(clients, is_current=not picture.problem)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
-    cells = size.width - NAME_CELLS - 3
-    bar_height = size.inner_height - 1
+    cells = size.width - NAME_CELLS - 3  # less the scale, two borders and a margin
+    bar_height = size.inner_height - 1  # the last row has the errors
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     history = [sample.clients and sample.clients.all for sample in samples]
     answered = [figures.answered_per_s if figures else None for figures in history]
     errors = [figures.errors_per_s if figures else 0 for figures in history]
-    top = close_ceiling(max(filter(None, answered), default=0))
-    scale = {1: "0", bar_height: scaled(top, NAME_CELLS - 1)}
+    scale_max = close_ceiling(max(filter(None, answered), default=0))
+    scale_labels = {1: "0", bar_height: scaled(scale_max, NAME_CELLS - 1)}
     rows: list[Row] = []
     for line in range(bar_height, 0, -1):
         signs = [
-            (column(rate, top, bar_height, line), "bar" if rate else "dim") for rate in answered
+            (column(rate, scale_max, bar_height, line), "bar" if rate else "dim")
+            for rate in answered
         ]
         if line == 1:
             note_gaps(signs, samples, picture)
-        rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
+        rows.append(((f"{scale_labels.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
     errors_max = max(errors)
     error_bars = "".join(column(value, errors_max, 1, 1) if value else " " for value in errors)
     rows.append((("err ".rjust(NAME_CELLS), "dim"), (error_bars, "cut")))
-    *upper, edge = box(
+    *upper, bottom_border = box(
         title, rows, *size, f"err: 0 to {scaled(errors_max, width=5)}/s" if errors_max else ""
     )
-    return (*upper, time_axis(edge, step_ms))
+    return (*upper, time_axis(bottom_border, step_ms))
 
 
 def _title(clients: ClientFigures, *, is_current: bool) -> list[Span]:
-    """Return the chart's title: "Operations/s 1,200  median 3.1 ms  workload register"."""
+    """Return the chart's title: "Operations/s 1,200  median 3.1 ms  workload register". It omits outdated metrics."""
     now = clients.all
     title = [("Operations/s ", "title")]
     if is_current:

@@ -8,6 +8,7 @@ writes          writes per second over the last minute, and their latency; in a 
 events   logs   the logs only while they have something to tell
 
 A `NodeContext` is one node at the shown moment. `view.chosen` is set while the list of events is open.
+The logs are the log map, which draws each node's Raft log. A node's past is the small chart in its row of the table.
 """
 
 from collections.abc import Iterable
@@ -46,18 +47,14 @@ IDLE_MS: Final = 2_000
 
 
 def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the first page in exactly `size`.
-
-    The tiles, the table and the faults get their rows first. The rest goes to the chart and the
-    events.
-    """
+    """Return the first page in exactly `size`. The tiles, the table and the faults get their rows first."""
     frame = picture.frame
     if frame is None or is_tiny(frame, size):
         return brief_rows(picture, view, size)
-    if size.width < width_min(frame):
-        table = min(table_height(picture, size.width), size.height - EVENTS_BELOW_CHART)
-        events = news_rows(picture, view, Size(size.width, size.height - table))
-        return table_of_nodes(picture, view, Size(size.width, table)) + events
+    if size.width < width_min(frame):  # too narrow: only a simpler table and the events
+        nodes_height = min(table_height(picture, size.width), size.height - EVENTS_BELOW_CHART)
+        events = news_rows(picture, view, Size(size.width, size.height - nodes_height))
+        return table_of_nodes(picture, view, Size(size.width, nodes_height)) + events
     width, height = size
     nodes = len(frame.nodes)
     contexts = node_contexts(picture, frame, view)
@@ -66,17 +63,18 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     events_min = max(EVENTS_MIN, height // 3) if view.chosen is not None else EVENTS_MIN
     below_titles = height - tile_height - 1 - fault_height
     shown = nodes_shown(frame, view, below_titles - events_min)
-    rest = below_titles - len(shown)
-    logs_fit = width >= WIDE and has_roles(frame) and rest >= nodes + 2
+    rows_left = below_titles - len(shown)
+    # The log map needs a row per node and two borders. With client or packet metrics, it also needs a commit index.
+    logs_fit = width >= WIDE and has_roles(frame) and rows_left >= nodes + 2
     logs_fit &= not has_traffic(frame) or commit_index(frame, view.group) is not None
-    bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if logs_fit else 0)
+    events_height = max(EVENTS_BELOW_CHART, rows_left // 3, nodes + 2 if logs_fit else 0)
     has_chart = view.chosen is None and (frame.clients is not None or counts_writes(frame))
     has_partitions = view.chosen is None and kafka.is_real(frame) and frame.clients is None
-    node_height = 1
+    node_height = 1  # spare rows make each node's small chart taller
     if view.chosen is None and not has_partitions and has_wide_past(frame, view.group, width):
-        spare = rest - bottom - (CHART_ROWS if has_chart else 0)
+        spare = rows_left - events_height - (CHART_ROWS if has_chart else 0)
         node_height = max(1, min(LANE_ROWS_MAX, 1 + spare // nodes))
-    rest -= (node_height - 1) * len(shown)
+    rows_left -= (node_height - 1) * len(shown)
 
     rows = tile_rows(picture, view, contexts, Size(width, tile_height))
     rows += table_rows(
@@ -84,13 +82,13 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     )
     rows += _fault_rows(picture, view, contexts.values(), nodes - len(shown), width)[:fault_height]
     if kafka.is_real(frame) and frame.clients is None:  # its partitions take the place of rates
-        if has_partitions and rest - bottom > 3:
-            rows += partitions_box(frame, Size(width, rest - bottom))
+        if has_partitions and rows_left - events_height > 3:
+            rows += partitions_box(frame, Size(width, rows_left - events_height))
         return rows + news_rows(picture, view, Size(width, height - len(rows)))
-    room_max = rest - (nodes + 2 if logs_fit else EVENTS_MIN)
-    chart_height = max(ROWS_MIN, rest - bottom)
-    if room_max < ROWS_MIN:
-        chart_height = 1 if room_max > 0 else 0  # only the chart's title, or nothing
+    chart_height_max = rows_left - (nodes + 2 if logs_fit else EVENTS_MIN)
+    chart_height = max(ROWS_MIN, rows_left - events_height)
+    if chart_height_max < ROWS_MIN:
+        chart_height = 1 if chart_height_max > 0 else 0  # only the chart's title, or nothing
     chart = Size(width, chart_height)
     if has_chart and chart.height:
         clients = frame.clients
@@ -98,20 +96,22 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
             rows += operations_rows(picture, clients, chart)
         else:
             rows += writes_rows(picture, chart, view.group)
-    bottom = height - len(rows)
+    events_height = height - len(rows)
     if not (logs_fit and _have_logs_news(picture, view, contexts.values())):
-        return rows + news_rows(picture, view, Size(width, bottom))
-    logs = log_rows(picture, view, Size(width // 3, bottom))
-    return rows + side_by_side(news_rows(picture, view, Size(width - width // 3, bottom)), logs)
+        return rows + news_rows(picture, view, Size(width, events_height))
+    logs = log_rows(picture, view, Size(width // 3, events_height))
+    return rows + side_by_side(
+        news_rows(picture, view, Size(width - width // 3, events_height)), logs
+    )
 
 
 def _tile_height(nodes: int, spare: int) -> int:
-    """Return the height of the tiles, given the rows that the table and the events leave spare."""
+    """Return the height of the tiles with their borders, given the rows that the table and the events leave spare."""
     if spare >= 2 * nodes + 18:
         return 6  # value, detail and a small chart
     if spare >= 4:
         return 4  # value and detail
-    return 3
+    return 3  # only the value
 
 
 def redraw_key(frame: ClusterFrame, group: int) -> object:
@@ -120,7 +120,7 @@ def redraw_key(frame: ClusterFrame, group: int) -> object:
     The controller compares it between frames. Everything else on the page can wait for the next
     second.
     """
-    nodes = [
+    node_states = [
         (
             node_frame.process.state,
             node_frame.process.planned,
@@ -131,19 +131,28 @@ def redraw_key(frame: ClusterFrame, group: int) -> object:
         )
         for node_frame in frame.nodes
     ]
-    states = [
+    raft_states = [
         (state.role, state.term, state.leader, state.commit)
         for node_frame in frame.nodes
         if (state := node_frame.group(group))
     ]
+    # Slow election timers are shown counting down, so then every frame needs a redraw.
     timers = frame.unix_ms if is_slow(frame) else None
-    cluster = frame.name, frame.events[-1:], frame.faults, frame.knobs, frame.load, frame.clients
-    return nodes, states, timers, cluster
+    cluster_state = (
+        frame.name,
+        frame.events[-1:],
+        frame.faults,
+        frame.knobs,
+        frame.load,
+        frame.clients,
+    )
+    return node_states, raft_states, timers, cluster_state
 
 
 def _have_logs_news(picture: Picture, view: View, nodes: Iterable[NodeContext]) -> bool:
     """Tell whether the log map is worth its room: a node lags, or there was a recent election or outage."""
     samples = picture.history.series(picture.now_ms, 1_000, SPAN_MS // 1_000)
+    # A sample has (leader, term, commit index) per group; term 0 is unknown. Several terms mean an election.
     terms = {
         sample.groups[view.group][1] for sample in samples if view.group < len(sample.groups)
     } - {0}
@@ -156,14 +165,17 @@ def _have_logs_news(picture: Picture, view: View, nodes: Iterable[NodeContext]) 
 def _fault_rows(
     picture: Picture, view: View, nodes: Iterable[NodeContext], hidden: int, width: int
 ) -> tuple[Row, ...]:
-    """Name the active faults. Notes take the room that is left; the meanings of roles get a second row if needed."""
+    """Return the rows below the table: the hardware limit, then active faults on the left and notes on the right.
+
+    `hidden` counts the nodes that the table has no room for. Notes that do not fit are dropped, the last one first.
+    The meanings of unusual node states, such as DEPOSED, move to a second row instead.
+    """
     assert picture.frame is not None
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
     for node_frame in picture.frame.nodes:
-        if (
-            node_frame.process.planned and node_frame.process.state.alive
-        ):  # otherwise its row has these words
+        # A node that is down shows its planned work, such as a rolling restart, in its own row of the table.
+        if node_frame.process.planned and node_frame.process.state.alive:
             left.append(
                 (
                     f"  planned: {picture.names(node_frame.node)} {node_frame.process.planned}",
@@ -171,15 +183,17 @@ def _fault_rows(
                 )
             )
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
-    states = dict.fromkeys(
+    warning_states = dict.fromkeys(
         context.standing
         for context in nodes
         if context.standing.style == "warn" and note(context) != "catching up"
     )
-    said = {
-        state.note or state.word: MEANINGS[state.word] for state in states if state.word in MEANINGS
+    meaning_by_word = {
+        state.note or state.word: MEANINGS[state.word]
+        for state in warning_states
+        if state.word in MEANINGS
     }
-    meanings = [(f"  {word}: {meaning} ", "dim") for word, meaning in said.items()]
+    meanings = [(f"  {word}: {meaning} ", "dim") for word, meaning in meaning_by_word.items()]
     below: list[Row] = []
     if meanings and width_of([*left, *notes, *meanings]) > width:
         below.append(fit(meanings, width))
@@ -194,7 +208,7 @@ def _fault_rows(
 
 
 def _lacks_load(picture: Picture, view: View) -> bool:
-    """Tell whether a working cluster has been idle for a while, and this dashboard could write to it."""
+    """Tell whether to suggest a load: the cluster is healthy but idle, and this dashboard may write to it."""
     frame = picture.frame
     if view.mode != "live" or view.readonly or view.demo or view.slide or picture.problem:
         return False
@@ -206,4 +220,5 @@ def _lacks_load(picture: Picture, view: View) -> bool:
     if any(sample.figures.reads_per_s for sample in samples):
         return False
     rates = [rate for sample in samples for rate in sample.written]
+    # An unknown rate is NaN, so this needs at least one node that is known to write nothing.
     return 0 in rates and not any(rate > 0 for rate in rates)

@@ -1,4 +1,4 @@
-"""What the chart of the first screen adds while clients read."""
+"""What the chart of the first screen adds while clients read: a longer title, and reads stacked on the writes."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,8 @@ from dashboard.presenter.text import Span, scaled, width_of
 
 
 def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span]:
-    """Return the metrics of writes and reads, with as much detail as fits."""
+    """Return the chart's title with the rate and latency of writes and reads, in the longest wording that fits `width`."""
+    # Only the cluster's own load can detect stale reads, and measure their latency at the client.
     load = reading_load(frame)
     stale = (
         [(f"  {scaled(load.stale, width=6)} stale", "warn" if load.stale else "dim")]
@@ -51,13 +52,19 @@ def operations_per_s(sample: Sample) -> float:
 def with_reads(
     signs: Sequence[Span], samples: Sequence[Sample], top: float, height: int, line: int
 ) -> list[Span]:
-    """Stack the reads on one line of the bars of writes. A cell has the colour of its larger part."""
+    """Return one line of the chart of writes (`signs`, a span per sample) with the reads stacked on top of the writes.
+
+    The chart has `height` lines for values up to `top`, and `line` counts from 1 at the bottom. A cell has only one
+    colour, so it takes that of the writes if they reach the middle of its filled part.
+    """
     stacked = list(signs)
-    floor = top * (line - 1) / height
-    ceiling = top * line / height
+    line_min = top * (line - 1) / height
+    line_max = top * line / height
     for cell, sample in enumerate(samples):
         if sample.figures.reads_per_s:
             total = operations_per_s(sample)
-            is_mostly_writes = 2 * (sample.figures.writes_per_s or 0) >= floor + min(total, ceiling)
+            is_mostly_writes = 2 * (sample.figures.writes_per_s or 0) >= line_min + min(
+                total, line_max
+            )
             stacked[cell] = column(total, top, height, line), "bar" if is_mostly_writes else "calm"
     return stacked

@@ -4,7 +4,8 @@ Every row has the commit index, the batching and MB/s. Other columns are dropped
 trouble stand out in inverse colours, and red is only for faults.
 
 A `NodeContext` is one node at the shown moment. A node's past is the small chart of its throughput at the
-right of its row.
+right of its row. A part is a set of nodes with one job, in a system of several kinds of servers. Widths are in
+terminal cells.
 """
 
 from collections.abc import Mapping, Sequence
@@ -72,7 +73,7 @@ STEP_MS: Final = 1_000
 
 
 class _Plan(NamedTuple):
-    """The metrics with their widths, and the cells of the timers and of the past; 0: not shown."""
+    """The layout of the table: each metric column with its width, and the widths of the timer and the past (0: hidden)."""
 
     shown: dict[Column, int]
     timer: int
@@ -86,18 +87,20 @@ def width_min(frame: ClusterFrame) -> int:
 
 def _available_columns(frame: ClusterFrame, group: int) -> dict[Column, int]:
     """Return the columns for which this cluster has data, each with its width."""
-    is_plain = not has_traffic(frame)
+    # Traffic is the operations of a test's clients, or packets. With it, columns that would stay empty are left out.
+    lacks_traffic = not has_traffic(frame)
     shown = dict(_OF_CLIENTS) if frame.clients else {}
-    if is_plain and frame.kind.reports_replies and not has_roles(frame):
+    if lacks_traffic and frame.kind.reports_replies and not has_roles(frame):
+        # A program that reports no role shows its replies to clients in the place of the commit index.
         shown[columns.REPLIES] = sum(_PROGRESS.values())
     else:
-        is_ordinary_log = is_plain and not frame.has_watched_disks
+        is_ordinary_log = lacks_traffic and not frame.has_watched_disks
         if is_ordinary_log or columns.commit_index(frame, group) is not None:
             shown |= _PROGRESS
     shown |= _OF_PACKETS if has_packets(frame) else {}
     if frame.has_watched_disks:
         shown |= _OF_DISKS
-    elif is_plain or reports_wal(frame):
+    elif lacks_traffic or reports_wal(frame):
         shown |= _OF_LOGS
     if frame.emulation is not None:
         if any(frame.hardware.disks.values()):
@@ -111,12 +114,14 @@ def _plan(frame: ClusterFrame, group: int, width: int) -> _Plan:
     """Choose the columns that fit into `width`. Each node's chart of the past gets the remaining cells."""
     shown = _available_columns(frame, group)
     timer = _timer_cells(frame)
+    # The first cell is the cursor's.
     room = width - 1 - NAME_CELLS - ROLE_CELLS - _part_cells(frame) - timer
     for column in _SPARE:
         if sum(shown.values()) > room:
             shown.pop(column, None)
-    roomy = {column: _ROOMY.get(column, column_width) for column, column_width in shown.items()}
-    shown = roomy if sum(roomy.values()) <= room else shown
+    widened = {column: _ROOMY.get(column, column_width) for column, column_width in shown.items()}
+    shown = widened if sum(widened.values()) <= room else shown
+    # Two spaces separate the chart from the metrics.
     past = min(PAST_CELLS_MAX, room - sum(shown.values()) - 2)
     return _Plan(shown, timer, past if past >= PAST_CELLS_MIN else 0)
 
@@ -133,6 +138,7 @@ def _part_cells(frame: ClusterFrame) -> int:
 
 def _part_and_region(frame: ClusterFrame, part_name: str, region: str) -> str:
     """Pad or cut a node's part and region to their columns. A column that the cluster lacks has no width."""
+    # Each column is at least as wide as its title ("part", "region"), and ends with a space.
     part_width = max((max(len(part.name), 4) + 1 for part in frame.parts if part.name), default=0)
     names = map(cells.short_region, frame.hardware.regions)
     region_width = max((max(len(name), 6) + 1 for name in names), default=0)
@@ -142,28 +148,39 @@ def _part_and_region(frame: ClusterFrame, part_name: str, region: str) -> str:
 def _timer_cells(frame: ClusterFrame) -> int:
     """Return the width of the column of election timers; 0 unless they run slowly enough to watch."""
     if frame.emulation and not (frame.knobs and frame.knobs.slow):
-        return 0  # distances make timers long, and the devices need the room
+        # Emulated distances lengthen the timeouts even without --slow, and the disk and NIC columns need the room.
+        return 0
     return TIMER_WIDTH + 2 if cells.is_slow(frame) and frame.kind.exposes_timers else 0
 
 
 def table_rows(nodes: Sequence[NodeContext], width: int, *, height: int = 1) -> tuple[Row, ...]:
-    """Return the titles, and `height` rows for each node. The last of them has its metrics."""
+    """Return the row of column titles, and `height` rows for each node.
+
+    A node's name and metrics are in its last row. The rows above it only make its chart taller.
+    """
     picture = nodes[0].picture
     frame = nodes[0].frame
     view = nodes[0].view
     plan = _plan(frame, view.group, width)
     chart_width = plan.past
     step_ms = min(STEP_MS, WINDOW_MS // max(1, chart_width))
-    lanes = ThroughputLanes(picture, view.group, chart_width, step_ms)
+    charts = ThroughputLanes(picture, view.group, chart_width, step_ms)
     titles = _column_titles(frame, plan)
     period = f"last {round(chart_width * step_ms / 1000)} s"
-    captions = f"{lanes.measure.title}, {lanes.scale}, {period}", f"{lanes.scale}, {period}", period
+    captions = (
+        f"{charts.measure.title}, {charts.scale}, {period}",
+        f"{charts.scale}, {period}",
+        period,
+    )
     caption = next((text for text in captions if len(text) <= chart_width), "")
     rows: list[Row] = [((f"{titles}  {caption}".rstrip(), "dim"),)]
     indent = " " * (len(titles) + 2), "text"
     for context in nodes:
         node = context.node
-        chart = lanes.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [lanes.bars(node)]
+        # `rows` adds marks of events, which would hide too much of a narrow chart.
+        chart = (
+            charts.rows(node, height) if chart_width >= MARKED_CELLS_MIN else [charts.bars(node)]
+        )
         *upper_lines, lowest_line = chart
         for line in upper_lines:  # the progress of a catch-up replaces the chart
             rows.append((indent,) if context.node_frame.returning else (indent, *line))
@@ -186,12 +203,12 @@ def _column_titles(frame: ClusterFrame, plan: _Plan) -> str:
 
 
 def _metrics_and_chart(context: NodeContext, plan: _Plan, lane: list[Span]) -> list[Span]:
-    """Return the rest of a node's row after its role: metrics, election timer, and chart of the past.
+    """Return the rest of a node's row after its role: metrics, election timer, and its chart (`lane`).
 
-    A node that is catching up shows its progress in place of the chart, or also of the rates if the
-    chart is narrow.
+    A node that is catching up shows its progress in place of the chart. If the chart is too narrow for that, the
+    progress replaces the rates; without a timer between them, it replaces both.
     """
-    spans = [
+    always_shown = [
         _cell(context, column, width) for column, width in plan.shown.items() if column in _LASTING
     ]
     rate_columns = {column: width for column, width in plan.shown.items() if column not in _LASTING}
@@ -207,13 +224,17 @@ def _metrics_and_chart(context: NodeContext, plan: _Plan, lane: list[Span]) -> l
     elif plan.timer:
         rates = _catch_up_spans(catch_up, rates_width)
     else:
-        return [*spans, *_catch_up_spans(catch_up, rates_width + chart_width)]
+        return [*always_shown, *_catch_up_spans(catch_up, rates_width + chart_width)]
     timer = [("  ", "text"), *fit([cells.timer(context)], TIMER_WIDTH)] if plan.timer else []
-    return [*spans, *fit(rates, rates_width), *timer, *chart]
+    return [*always_shown, *fit(rates, rates_width), *timer, *chart]
 
 
 def _shown_catch_up(context: NodeContext) -> CatchUp | None:
-    """Return a node's catch-up, unless its row shows votes or a lag on emulated hardware instead."""
+    """Return the catch-up whose progress a node's row shows; None if there is none, or the row shows something else.
+
+    A candidate shows its votes instead. On emulated hardware, a node that is far behind keeps its rates, and has its
+    lag in the role column.
+    """
     catch_up = context.node_frame.returning
     if (
         not catch_up
@@ -221,11 +242,16 @@ def _shown_catch_up(context: NodeContext) -> CatchUp | None:
         or (context.lag_text and context.frame.emulation)
     ):
         return None
+    # This refines the phase "waiting for a leader", as to "waiting for a commit".
     return with_awaited(context.frame, catch_up)
 
 
 def _name_and_role(context: NodeContext) -> Row:
-    """Return the cursor, the name, and the role with its note."""
+    """Return the start of a node's row: the cursor, the name, the part and region, and the role with its note.
+
+    Nodes that need attention get inverse colours: "crown" for the leader, "alarm" for trouble, and "… block" for an
+    election, a start or planned work.
+    """
     (words, style) = cells.noted_role(context)
     note = cells.note(context)
     if note == "catching up" or (context.node_frame.process.planned and style != "leader"):
@@ -238,23 +264,24 @@ def _name_and_role(context: NodeContext) -> Row:
         style += " block"
     elif style not in ("follower", "dim") and context.node not in context.frame.late(
         context.view.group
-    ):
+    ):  # any other state is trouble, unless the node's status is merely late
         style = "alarm"
     has_fault = any(fault.nodes == (context.node,) for fault in context.frame.faults)
     if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
         words = f"{words} !"
         style = "warn" if style == "follower" else style
     is_chosen = context.node == context.view.selected
-    place_width = _part_cells(context.frame)
-    place = (
+    part_width = _part_cells(context.frame)
+    part_and_region = (
         _part_and_region(context.frame, cells.part_name(context)[0], cells.region(context)[0])
-        if place_width
+        if part_width
         else ""
     )
-    text = f" {context.name:<{NAME_CELLS - 1}}{place}{words}"
-    row = fit([(text, style)], NAME_CELLS + place_width + ROLE_CELLS, style)
+    text = f" {context.name:<{NAME_CELLS - 1}}{part_and_region}{words}"
+    row = fit([(text, style)], NAME_CELLS + part_width + ROLE_CELLS, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),
+        # Only the plain style of a follower gets the highlight of the selected row.
         *highlighted(row, when=is_chosen and style == "follower"),
     )
 
@@ -262,6 +289,7 @@ def _name_and_role(context: NodeContext) -> Row:
 def _catch_up_spans(catch_up: CatchUp, room: int) -> list[Span]:
     """Return the progress of a catch-up in words, followed by a bar if there is room."""
     text = f"  {progress_text(catch_up, room - 2)}"
+    # The text has `RETURN_CELLS` reserved, so that the bar stays in place. `share` is the fraction that is done.
     bar_width = min(RETURN_CELLS, room - RETURN_CELLS - 3)
     if catch_up.share is None or bar_width < BAR_CELLS_MIN:
         return [(text, "starting")]
@@ -275,14 +303,15 @@ def _rates(context: NodeContext, shown: Mapping[Column, int]) -> list[Span]:
     """Return a node's rate columns. A node that is down or a candidate shows its state in their place."""
     process = context.node_frame.process
     room = sum(shown.values())
+    # `PROCESSES` has the states in which a process does not run: frozen, killed, stopped and so on.
     if process.state in PROCESSES and process.planned:
         return [(f"  {process.planned}", "starting")]
     if process.state in PROCESSES:
         state = "frozen" if process.state is ProcessState.FROZEN else "down"
         age = duration(max(0, context.frame.unix_ms - process.since_unix_ms))
         words = f"  {state} for {age}"
-        why = f"  {ending(process)}"
-        return [(words, "down"), (why if len(words + why) <= room else "", "dim")]
+        exit_reason = f"  {ending(process)}"
+        return [(words, "down"), (exit_reason if len(words + exit_reason) <= room else "", "dim")]
     if votes := columns.votes_note(context.reading, room - 2):
         return [(f"  {votes}", "candidate")]
     spans: list[Span] = []

@@ -3,7 +3,8 @@
 A watched server or program that reports no index or no entries shows the metrics of its files in their place.
 Real servers with a test's clients or on the packet switch show that traffic, and no tile that would stay empty.
 
-A `NodeContext` is one node at the shown moment.
+A `NodeContext` is one node at the shown moment. A part is a set of nodes with one job, in a system of several kinds
+of servers; `frame.serving()` keeps only the part that serves clients.
 """
 
 from collections.abc import Callable, Mapping
@@ -47,7 +48,7 @@ FRAME_CELLS: Final = 5
 
 
 class _Tile(NamedTuple):
-    """A value, a line that explains it, and its course over time. The last title is the shortest."""
+    """A box with a value and a line of detail. `titles` are alternatives, best first; `past` gives a point of its chart."""
 
     titles: tuple[str, ...]
     value: Span
@@ -58,9 +59,10 @@ class _Tile(NamedTuple):
 def tile_rows(
     picture: Picture, view: View, contexts: Mapping[int, NodeContext], size: Size
 ) -> tuple[Row, ...]:
-    """Return the tiles. Three rows show the values, four their details, and more rows their past."""
+    """Return the tiles side by side. A height of 3 shows the values, 4 adds their details, and more adds small charts."""
     frame = picture.frame
     assert frame is not None
+    # The tiles of a single node show the leader, or else the selected node, or else the first.
     featured_node = contexts.get(frame.leader(view.group) or view.selected) or next(
         iter(contexts.values())
     )
@@ -75,9 +77,10 @@ def tile_rows(
         tiles = _with_watched_disks(tiles, featured_node)
     if has_traffic(frame):
         tiles = _with_traffic(tiles, frame, view.group)[: max(4, size.width // TILE_CELLS)]
-        share, rest = divmod(size.width, len(tiles))
-        widths = [share + rest, *[share] * (len(tiles) - 1)]
+        tile_width, remainder = divmod(size.width, len(tiles))
+        widths = [tile_width + remainder, *[tile_width] * (len(tiles) - 1)]
     if picture.problem:
+        # The metrics are outdated. A lesson that restarts its cluster on purpose gets no alarm.
         is_planned = view.slide is not None and view.slide.is_restoring
         state = (UNKNOWN, "dim") if is_planned else ("CLUSTER DOWN", "alarm")
         tiles = (
@@ -94,21 +97,25 @@ def _tile_widths(frame: ClusterFrame, width: int) -> list[int]:
     leader = width - 3 * quarter
     if quarter not in (20, 21):
         return [leader, quarter, quarter, quarter]
-    # At about 80 columns, the longest titles fit only if their neighbours give up two cells.
-    if frame.kind.lacks("clients"):
+    # At 80 to 87 columns, "Entries per fsync" fits only if the tile of the commit index gives up two cells.
+    if frame.kind.lacks("clients"):  # not raftdeck's own nodes: the leader's tile keeps its width
         return [leader, quarter - 2, quarter + 2, quarter]
     return [leader - 2, quarter - 2, quarter + 2, quarter + 2]
 
 
 def _with_watched_disks(tiles: tuple[_Tile, ...], context: NodeContext) -> tuple[_Tile, ...]:
-    """Show the metrics of the watched files in place of those that a program does not report."""
+    """Return the four tiles for nodes whose file writes raftdeck traces (watched disks).
+
+    The last tile shows all disk writes. Unsynced bytes replace an unknown commit index, and bytes per fsync replace
+    unknown entries per fsync.
+    """
     frame = context.frame
     (leader, commit, batching, _) = tiles
     disks = [node_frame.disk for node_frame in frame.nodes if node_frame.fresh and node_frame.disk]
-    at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
+    unsynced = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
     if commit_index(frame, context.view.group) is None:
         commit = _Tile(
-            ("A power cut would lose", "Not synced"), (at_risk, "strong"), "of all nodes"
+            ("A power cut would lose", "Not synced"), (unsynced, "strong"), "of all nodes"
         )
     if not cells.counts_entries(frame):
         batching = _Tile(
@@ -119,14 +126,17 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], context: NodeContext) -> tuple
         (f"{megabytes(figures_of(frame).all_bytes_per_s)} MB/s", "strong")
         if disks
         else (UNKNOWN, "dim"),
-        f"{at_risk} unsynced" if disks else "",
+        f"{unsynced} unsynced" if disks else "",
         lambda sample: sample.figures.all_bytes_per_s,
     )
     return leader, commit, batching, written
 
 
 def _with_traffic(tiles: tuple[_Tile, ...], frame: ClusterFrame, group: int) -> tuple[_Tile, ...]:
-    """Return the tiles whose metrics these servers have, the most important first."""
+    """Add tiles for clients and packets, and drop the usual `tiles` that would stay empty.
+
+    The most important come first, because a narrow screen cuts off the last ones.
+    """
     leader, commit, batching, written = tiles
     has_log = frame.has_watched_disks or reports_wal(frame)
     return (
@@ -147,7 +157,9 @@ def _client_tiles(clients: ClientFigures) -> list[_Tile]:
         "" if now.p99_ms is None else f"p99 {short_number(now.p99_ms)} ms",
         lambda sample: sample.clients.all.p50_ms if sample.clients else None,
     )
-    if now.waiting_ms >= LONG_WAIT_MS:  # an operation that hangs is in no quantile
+    if (
+        now.waiting_ms >= LONG_WAIT_MS
+    ):  # a hanging operation has no latency yet, so p99 would hide it
         latency = latency._replace(detail=f"one waits {duration(round(now.waiting_ms))}")
     return [
         _Tile(
@@ -178,7 +190,7 @@ def _packet_tile(frame: ClusterFrame) -> _Tile:
 
     def past(sample: Sample) -> float | None:
         """Return the packets per second of all nodes in a sample; None if unknown."""
-        known = [rate for rate in sample.packets if rate >= 0]
+        known = [rate for rate in sample.packets if rate >= 0]  # this drops NaN, which is unknown
         return sum(known) if known else None
 
     value = f"{scaled(sent, width=7)}/s", "warn" if dropped else "strong"
@@ -188,26 +200,28 @@ def _packet_tile(frame: ClusterFrame) -> _Tile:
 def _draw_tile(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
     """Draw a tile in a box: its value, its detail, and a small chart if there are rows left."""
     (text, style) = tile.value
-    inner = size.inner_width
-    chart_height = max(0, size.height - 4)
+    inner_width = size.inner_width
+    chart_height = max(0, size.height - 4)  # less two borders, the value and the detail
     title = next(
         (choice for choice in tile.titles if len(choice) + FRAME_CELLS <= size.width),
         tile.titles[-1],
     )
     rows: list[Row] = [((f" {text}", style),), ((f" {tile.detail}", "dim"),)]
-    if style == "alarm":
+    if style == "alarm":  # an alarm fills the whole tile with its colour, and has no chart
         margin = [""] * (chart_height // 2)
         texts = (*margin, text, tile.detail, *margin)
-        rows = [fit([(words.center(inner), style)], inner) for words in texts]
+        rows = [fit([(words.center(inner_width), style)], inner_width) for words in texts]
     elif tile.past is not None and chart_height:
-        samples = picture.history.series(picture.now_ms, STEP_MS, inner - 2)
+        samples = picture.history.series(picture.now_ms, STEP_MS, inner_width - 2)
+        # A sample without members is a gap in the history.
         values = [tile.past(sample) if sample.members else None for sample in samples]
-        top = nice_ceiling(max(filter(None, values), default=0))
+        scale_max = nice_ceiling(max(filter(None, values), default=0))
         for line in range(chart_height, 0, -1):
             rows.append(
                 (
                     (
-                        " " + "".join(column(value, top, chart_height, line) for value in values),
+                        " "
+                        + "".join(column(value, scale_max, chart_height, line) for value in values),
                         "calm",
                     ),
                 )
@@ -217,6 +231,7 @@ def _draw_tile(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
 
 def _leader_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     """Return the leader's tile, such as "▲ n2 term 3", or an alarm if the group cannot commit."""
+    # More specific titles go in front, and the first one that fits is shown.
     titles: tuple[str, ...] = ("Leader",)
     if frame.groups > 1:
         titles = (f"Leader of group {group}", *titles)
@@ -242,16 +257,22 @@ def _leader_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
     if not frame.node(leader).fresh:
         return _Tile(titles, (text, "leader"), "status is late")
-    reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
-    style = "leader" if reached >= frame.quorum(group) else "alarm"
+    reached_count = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
+    style = "leader" if reached_count >= frame.quorum(group) else "alarm"
     voters = len(frame.deciding(group))
     return _Tile(
-        titles, (text, style), f"reaches {reached} of {voters}" if reached < voters else ""
+        titles,
+        (text, style),
+        f"reaches {reached_count} of {voters}" if reached_count < voters else "",
     )
 
 
 def _without_quorum(frame: ClusterFrame, titles: tuple[str, ...]) -> _Tile:
-    """Show the leaders of a part that is sharded, or that may have them elected elsewhere."""
+    """Return the leader's tile for a part that needs no majority: it is sharded, or its leaders are elected elsewhere.
+
+    The tile lists all leaders, and is an alarm if there are too many or too few.
+    """
+    # Terms tell a deposed leader from the current one, so only without terms are extra leaders an alarm.
     has_terms = any(frame.node(node).knows("term") for node in frame.claimants())
     too_many = () if has_terms else rivals(frame)
     text = f"{ROLES['leader'].sign} {frame.names.join(too_many or frame.leaders(), ' ')}"
@@ -263,7 +284,10 @@ def _without_quorum(frame: ClusterFrame, titles: tuple[str, ...]) -> _Tile:
 
 
 def _gets_entries(frame: ClusterFrame, group: int, leader: int, node: int) -> bool:
-    """Tell whether a node receives the leader's entries. One that only answers heartbeats does not help to commit."""
+    """Tell whether a node has the leader's new entries: it is the leader, or no fault cuts its Appends and it is not stuck.
+
+    A follower that only answers heartbeats counts as present, but does not help to commit.
+    """
     is_cut = any(fault.cuts_appends(leader, node) for fault in frame.faults)
     return node == leader or not (is_cut or group in frame.node(node).stuck)
 
@@ -280,11 +304,12 @@ def _commit_tile(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
 
 
 def _batching_tile(context: NodeContext) -> _Tile:
-    """Return the tile of one node's entries per fsync."""
+    """Return the tile of one node's entries per fsync. Its chart shows each moment's leader, or else this node."""
     name = context.name
     node = context.node
     group = context.view.group
     is_idle = context.rates is not None and not context.syncs
+    # A cell is (text, style).
     rate = "no fsync now" if is_idle else f"{cells.fsyncs(context)[0]} fsyncs/s"
     return _Tile(
         ("Entries per fsync", "Per fsync"),
@@ -299,6 +324,7 @@ def _written_tile(frame: ClusterFrame) -> _Tile:
     titles = ("Written to logs", "Logs")
     wal = figures_of(frame).wal_bytes_per_s
     reporting = [node_frame for node_frame in frame.nodes if node_frame.snapshot]
+    # A user's program has a log only once it uses raftdeck's `wal` service.
     if reporting and all(lacks_wal(node_frame, frame.kind) for node_frame in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
     if wal is None:

@@ -19,7 +19,7 @@ _EDGE_CELLS: Final = 8
 
 
 def counts_writes(frame: ClusterFrame) -> bool:
-    """Tell whether anything counts writes. A user's program and an old recording do not."""
+    """Tell whether the load or any node counts writes. A user's program and an old recording do not."""
     return frame.load is not None or any(
         node_frame.reported and node_frame.reported.writes for node_frame in frame.nodes
     )
@@ -31,36 +31,37 @@ def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]
     With a height of one row, only the title with the present values is shown.
     """
     assert picture.frame is not None
+    # While the cluster is down, the last metrics are outdated, so the title shows them as unknown.
     now = Figures() if picture.problem else figures_of(picture.frame)
     title = title_with_reads(picture.frame, now, size.width - 6) if now.reads_per_s else _title(now)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
-    cells = size.width - NAME_CELLS - 3
+    cells = size.width - NAME_CELLS - 3  # less the scale, two borders and a margin
     height = size.inner_height
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
-    values = [sample.figures.writes_per_s for sample in samples]
-    top = close_ceiling(max(map(operations_per_s, samples), default=0))
-    bar_height = (
-        height - 1 if height > 3 else height
-    )  # with room, the marks have a row of their own
+    write_rates = [sample.figures.writes_per_s for sample in samples]
+    scale_max = close_ceiling(max(map(operations_per_s, samples), default=0))
+    # If there is room, the marks of events have the top row to themselves.
+    bar_height = height - 1 if height > 3 else height
     lines = []
     for line in range(height, 0, -1):
         signs = [
-            (column(value, top, bar_height, line), "bar" if value else "dim") for value in values
+            (column(value, scale_max, bar_height, line), "bar" if value else "dim")
+            for value in write_rates
         ]
-        lines.append(with_reads(signs, samples, top, bar_height, line))
+        lines.append(with_reads(signs, samples, scale_max, bar_height, line))
     note_gaps(lines[-1], samples, picture)
     marks = marked_events(picture, group, cells, step_ms)
     draw_marks(lines, marks, picture)
-    scale = {1: "0", bar_height: scaled(top, NAME_CELLS - 1)}
+    scale_labels = {1: "0", bar_height: scaled(scale_max, NAME_CELLS - 1)}
     rows = [
-        ((f"{scale.get(height - row, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
+        ((f"{scale_labels.get(height - row, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
         for row, signs in enumerate(lines)
     ]
     note = legend(marks, size.width - width_of(title) - _EDGE_CELLS)
-    *upper, edge = box(title, rows, *size, note)
-    return (*upper, time_axis(edge, step_ms))
+    *upper, bottom_border = box(title, rows, *size, note)
+    return (*upper, time_axis(bottom_border, step_ms))
 
 
 def _title(now: Figures) -> list[Span]:
@@ -77,6 +78,9 @@ def _title(now: Figures) -> list[Span]:
 
 
 def close_ceiling(highest: float) -> float:
-    """Return a round maximum that the bars almost reach, because there may be only two rows."""
+    """Return a round maximum for a chart's scale, just above `highest`, such as 1,500 for 1,200.
+
+    `nice_ceiling` alone (2,000) can leave over half of the chart empty, and the chart may have only two rows.
+    """
     step = nice_ceiling(highest / 5)
     return max(1, ceil(highest / step)) * step

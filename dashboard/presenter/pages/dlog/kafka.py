@@ -8,24 +8,28 @@ from dashboard.presenter.view import Scrolled, Size
 
 
 def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
-    """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
+    """Return the table of Kafka's partitions in a box of exactly `size`.
+
+    `scroll` is the first partition shown. With None, the box cannot scroll, and says how many partitions do not fit.
+    """
     partitions = kafka.partitions(frame)
-    room = max(1, size.inner_height - 1)
-    first = max(0, min(scroll or 0, len(partitions) - room))
+    rows_max = max(1, size.inner_height - 1)
+    first = max(0, min(scroll or 0, len(partitions) - rows_max))
     lines: list[list[Span | str]] = []
-    for partition in partitions[first : first + room]:
-        _, state, *rest, in_sync = kafka.cells(frame, partition)
+    for partition in partitions[first : first + rows_max]:
+        # The cells are in the order of `kafka.COLUMNS`. The name is rebuilt below, with a shortened topic.
+        _, state, *leader_epoch_replicas, in_sync = kafka.cells(frame, partition)
         name = f"{clip(partition.topic, size.width // 4)}/{partition.number}"
         style = {kafka.IN_SYNC: "good", "offline": "bad"}.get(state, "warn")
-        weight = "dim" if partition.is_internal else "strong"
-        lines.append([(name, weight), (state, style), *rest, (in_sync, style)])
+        name_style = "dim" if partition.is_internal else "strong"
+        lines.append([(name, name_style), (state, style), *leader_epoch_replicas, (in_sync, style)])
     columns = [
         Column(heading, "left", optional=heading in ("epoch", "replicas"))
         for heading in kafka.COLUMNS
     ]
     title: list[Span] = [("Kafka", "title"), (f"  {kafka.summary(frame)}", "dim")]
-    more = f"{len(partitions) - room} more" if scroll is None else "pgup pgdn"
-    note = more if len(partitions) > room else ""
+    more = f"{len(partitions) - rows_max} more" if scroll is None else "pgup pgdn"
+    note = more if len(partitions) > rows_max else ""
     return Scrolled(
-        box(title, table(columns, lines, size.inner_width), *size, note), len(partitions) - room
+        box(title, table(columns, lines, size.inner_width), *size, note), len(partitions) - rows_max
     )

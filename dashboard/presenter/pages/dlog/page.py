@@ -1,4 +1,8 @@
-"""The page of the distributed log: partitions, what still works, consumer groups, storage nodes, and copysets."""
+"""The page of the distributed log: partitions, what still works, consumer groups, storage nodes, and copysets.
+
+A sequencer is the node that orders a partition's records. To seal a partition is to end its current epoch.
+A copyset is a set of nodes that store copies of the same record.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -49,33 +53,43 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         ((f" Kafka brokers that are {brokers}", "warn"),) for brokers in missing_brokers(frame)
     ]
     partitions = dlog.partitions(frame)
+    # One row per consumer group, with the number of records that it has not read.
     lags = dlog.lags(frame)
     storage_height, groups_height = _lower_heights(
         size.height, len(partitions) + len(troubles), len(lags), len(frame.nodes)
     )
-    rest = size.height - storage_height
-    room = max(1, rest - groups_height - _BOX_AND_TITLES - len(troubles))
-    first = max(0, min(view.scroll, len(partitions) - room))
-    up = frozenset(frame.reachable())
+    above_storage = size.height - storage_height
+    partition_rows = max(1, above_storage - groups_height - _BOX_AND_TITLES - len(troubles))
+    first = max(0, min(view.scroll, len(partitions) - partition_rows))
+    reachable = frozenset(frame.reachable())
     name_width = 14 if size.width < _NARROW else size.width // 6
     lines = [
-        _partition_cells(frame, partition, up, name_width)
-        for partition in partitions[first : first + room]
+        _partition_cells(frame, partition, reachable, name_width)
+        for partition in partitions[first : first + partition_rows]
     ]
     rows = table(_COLUMNS, lines, size.inner_width)
-    active = sum(_state_and_leader(frame, row)[0] == "active" for row in partitions)
-    title: list[Span] = [_TITLE, (f"  {active} of {counted(total, 'partition')} active", "dim")]
-    if waiting := sum(row.unstable > 0 for row in partitions):
-        title.append((f", {waiting} with an open transaction", "dim"))
-    scrolls = "pgup pgdn" if len(partitions) > room else ""
-    upper = box(title, [*rows, *troubles], size.width, rest - groups_height, scrolls)
+    active_count = sum(_state_and_leader(frame, row)[0] == "active" for row in partitions)
+    title: list[Span] = [
+        _TITLE,
+        (f"  {active_count} of {counted(total, 'partition')} active", "dim"),
+    ]
+    if with_transaction := sum(row.unstable > 0 for row in partitions):
+        title.append((f", {with_transaction} with an open transaction", "dim"))
+    scroll_hint = "pgup pgdn" if len(partitions) > partition_rows else ""
+    partition_box = box(
+        title, [*rows, *troubles], size.width, above_storage - groups_height, scroll_hint
+    )
     groups = _groups(frame, lags, Size(size.width, groups_height)) if groups_height else ()
     storage = _storage(frame, view, Size(size.width, storage_height))
-    return Scrolled((*upper, *groups, *storage), len(partitions) - room)
+    return Scrolled((*partition_box, *groups, *storage), len(partitions) - partition_rows)
 
 
 def _lower_heights(height: int, partitions: int, groups: int, nodes: int) -> tuple[int, int]:
-    """Return the heights of the nodes' box and the consumer groups' box, given the rows that each table wants."""
+    """Divide the page's `height`: return the heights of the storage nodes' box and the consumer groups' box (0: hidden).
+
+    The other arguments are the rows of each table. The nodes get up to 2/5 of the page, or all that the others leave
+    unused. The groups get up to half of the rest, or more if the partitions do not need it.
+    """
     partitions_wanted = partitions + _BOX_AND_TITLES
     groups_wanted = groups + _BOX_AND_TITLES
     unused = height - partitions_wanted - (groups_wanted if groups else 0)
@@ -99,11 +113,11 @@ def _no_logs_advice(frame: ClusterFrame, view: View, width: int) -> list[Row]:
 
 
 def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row, ...]:
-    """Draw the consumer groups that fit."""
-    width = 20 if size.width < _NARROW else 36
+    """Draw the box of consumer groups, with the members and unread records of as many groups as fit."""
+    name_width = 20 if size.width < _NARROW else 36
     shown = lags[: size.inner_height - 1]
     columns = (
-        Column("group", "left", width_max=width),
+        Column("group", "left", width_max=name_width),
         Column("members", "left"),
         Column("generation"),
         Column("unread records"),
@@ -114,6 +128,7 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
         members = UNKNOWN if group.members is None else str(group.members)
         if group.members:
             members += " Kafka" if group.is_kafka else " native"
+        # Unread records are a warning only if the group has no known member to read them.
         unread = scaled(lag, width=10), "warn" if lag and not group.members else "text"
         generation = str(group.generation or UNKNOWN)
         lines.append(
@@ -128,22 +143,22 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
     rows = table(columns, lines, size.inner_width)
     has_more = any(report.has_more_groups for report in dlog.reports(frame).values())
     total = f"{len(lags)} or more" if has_more else len(lags)
-    words = f"  {len(shown)} of {total}; all: raftdeck dlog groups"
+    count_note = f"  {len(shown)} of {total}; all: raftdeck dlog groups"
     is_cut = has_more or len(shown) < len(lags)
-    return box([("Consumer groups", "title"), (words if is_cut else "", "dim")], rows, *size)
+    return box([("Consumer groups", "title"), (count_note if is_cut else "", "dim")], rows, *size)
 
 
 def _state_and_leader(frame: ClusterFrame, row: PartitionSnapshot) -> tuple[str, int]:
-    """Return a partition's state and leader (0: none).
+    """Return a partition's state and leader (0: none). The leader is its sequencer, unless there are Kafka brokers.
 
-    With Kafka brokers, this is what Kafka's clients see. The log below the brokers fails over
-    earlier.
+    With brokers, show what Kafka's clients see, because the log below the brokers fails over earlier than they do.
     """
     if frame.brokers is None or row.phase == "ended":
         return row.phase, row.sequencer
     leader, _, in_sync = frame.brokers.roles(row.id, row.replicas)
     if leader == NO_LEADER:
         return "offline", 0
+    # A silent broker is dead, frozen or cut off. The partition is "waiting" while one still counts as in sync.
     return row.phase if set(in_sync).isdisjoint(frame.brokers.silent) else "waiting", leader
 
 
@@ -154,18 +169,22 @@ def _partition_cells(
     number = f"/{partition.number}"
     name = clip(partition.log, name_width - len(number)) + number
     state, leader = _state_and_leader(frame, partition)
-    is_served = frame.brokers is None or leader not in (0, *frame.brokers.silent)
+    has_live_leader = frame.brokers is None or leader not in (0, *frame.brokers.silent)
     style = {"active": "text", "ended": "dim"}.get(state, "warn")
+    # `epochs` has (number, first offset), oldest first. The last one is open until the partition has ended.
     epoch = partition.epochs[-1][0] if partition.epochs else UNKNOWN
-    write, seal, read = _write_seal_read(partition.placement, up)
+    can_write, can_seal, can_read = _write_seal_read(partition.placement, up)
     is_available = {
-        "write": write and state == "active",
-        "seal": seal,
-        "read": read
-        and (partition.phase == "ended" or (partition.phase == "active" and is_served)),
+        "write": can_write and state == "active",
+        "seal": can_seal,
+        "read": can_read
+        and (partition.phase == "ended" or (partition.phase == "active" and has_live_leader)),
     }
-    possible = " ".join(word if can else "-" * len(word) for word, can in is_available.items())
-    sealed = partition.epochs if partition.phase == "ended" else partition.epochs[:-1]
+    # Such as "----- seal read": dashes replace what is not possible now.
+    available_text = " ".join(
+        word if can else "-" * len(word) for word, can in is_available.items()
+    )
+    sealed_epochs = partition.epochs if partition.phase == "ended" else partition.epochs[:-1]
     return [
         (name, "strong"),
         (state, "bad" if partition.problem else style),
@@ -174,10 +193,12 @@ def _partition_cells(
         scaled(partition.released, width=10),
         scaled(partition.lag, width=6),
         "{}/{}/{}".format(*partition.quorums),
-        (possible, "good" if all(is_available.values()) else "cut"),
+        (available_text, "good" if all(is_available.values()) else "cut"),
         " ".join(map(frame.names, partition.nodes)),
         (
-            ", ".join(f"{sealed_epoch} from {start:,}" for sealed_epoch, start in reversed(sealed)),
+            ", ".join(
+                f"{sealed_epoch} from {start:,}" for sealed_epoch, start in reversed(sealed_epochs)
+            ),
             "dim",
         ),
     ]
@@ -194,7 +215,7 @@ def _write_seal_read(placement: Placement, up: frozenset[int]) -> tuple[bool, bo
 def _copyset_records(
     frame: ClusterFrame, last_reports: Mapping[int, DlogSnapshot]
 ) -> Mapping[tuple[int, ...], int]:
-    """Count the records of each copyset, including the copysets whose nodes are all down."""
+    """Count the records of each copyset. For a copyset whose nodes are all down, use what those nodes last reported."""
     answering = dlog.reports(frame).keys()
     copysets = dlog.copysets(frame)
     for node in last_reports.keys() - answering:
@@ -213,32 +234,38 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
         if node_frame.reported and node_frame.reported.dlog
     }
     copysets = _copyset_records(frame, last_reports)
+    # Count the records for each pair of nodes. A node paired with itself gets all of its own records.
     shared: Counter[tuple[int, ...]] = Counter()
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
     nodes = [node_frame.node for node_frame in frame.nodes]
-    most = max(shared.values(), default=1)
+    shared_max = max(shared.values(), default=1)
     head = " node  stored repaired  to check " + "".join(f"{node:>3}" for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
     shown = [node_frame.node for node_frame in nodes_shown(frame, view, size.inner_height - 1)]
     for node in shown:
         stored = byte_size(last_reports[node].stored_bytes) if node in last_reports else ""
-        figures = f"{stored:>7}{'no answer':>19}"
+        metrics_text = f"{stored:>7}{'no answer':>19}"
         if (report := reports.get(node)) is not None:
-            figures = f"{byte_size(report.stored_bytes):>7} {scaled(report.repaired, width=8):>8} {scaled(report.behind, width=9):>9}"
+            metrics_text = f"{byte_size(report.stored_bytes):>7} {scaled(report.repaired, width=8):>8} {scaled(report.behind, width=9):>9}"
         cells: list[Span] = []
         for other in nodes:
-            shade = _SHADES[ceil((len(_SHADES) - 1) * shared[node, other] / most)]
+            shade = _SHADES[ceil((len(_SHADES) - 1) * shared[node, other] / shared_max)]
             both_answer = report and other in reports
             cells.append((f" {shade}{shade}", "good" if both_answer else "cut"))
-        rows.append(((f" {frame.names(node):<4} {figures} ", "text" if report else "cut"), *cells))
+        rows.append(
+            ((f" {frame.names(node):<4} {metrics_text} ", "text" if report else "cut"), *cells)
+        )
+    # Add the legend if it fits, with a blank row and the two borders.
     if len(rows) + len(DLOG_LEGEND) + 3 <= size.height:
         rows += [
             (),
             *labelled([(word, (text, "dim")) for word, text in DLOG_LEGEND], size.inner_width),
         ]
-    words = (
-        f"  █ row and column share up to {most:,}; copysets: {len(copysets)}" if copysets else ""
+    scale_note = (
+        f"  █ row and column share up to {shared_max:,}; copysets: {len(copysets)}"
+        if copysets
+        else ""
     )
     note = f"↑↓ {len(shown)} of {len(nodes)}" if len(shown) < len(nodes) else ""
-    return box([("Records by node", "title"), (words, "dim")], rows, *size, note)
+    return box([("Records by node", "title"), (scale_note, "dim")], rows, *size, note)

@@ -1,4 +1,7 @@
-"""What each node writes to its disk under a load of records, and which nodes are the sequencers."""
+"""What each node writes to its disk under a load of records, and which nodes are the sequencers.
+
+A load of records appends to a distributed log. A sequencer is the node that orders the records of a partition.
+"""
 
 from collections import Counter
 
@@ -13,7 +16,7 @@ from dashboard.presenter.view import Measured, Size, View
 
 
 def shows_disks(frame: ClusterFrame, view: View) -> bool:
-    """Tell whether the disks take the place of the chart."""
+    """Tell whether the disks take the place of the chart: the load writes records, and the user has chosen no metric."""
     return view.lab.figure is None and frame.knobs is not None and frame.knobs.writes_records
 
 
@@ -24,29 +27,33 @@ def sequencers(frame: ClusterFrame) -> Counter[int]:
 
 
 def disk_rows(frame: ClusterFrame, size: Size, measured: Measured | None = None) -> tuple[Row, ...]:
-    """Draw each node's MB/s as a bar, in a box of exactly `size`. If not all nodes fit, the sequencers are shown first."""
-    leads = sequencers(frame)
+    """Draw each node's MB/s as a bar, in a box of exactly `size`. If not all nodes fit, sequencers are preferred.
+
+    The rates that a lesson has `measured` replace the present ones, so that the bars agree with its caption.
+    """
+    partitions_led = sequencers(frame)
     rows = list[Row]()
     rates = {node_frame.node: log_bytes_per_s(node_frame) for node_frame in frame.nodes}
     if measured:
         rates |= {node: rate for node, rate in measured.disks if node in rates}
-    top = max(filter(None, rates.values()), default=1)
-    sequencers_first = sorted(rates, key=lambda node: not leads[node])
+    rate_max = max(filter(None, rates.values()), default=1)
+    sequencers_first = sorted(rates, key=lambda node: not partitions_led[node])
     shown = sorted(sequencers_first[: max(0, size.inner_height)])
     for node in shown:
-        role = "sequencer" if leads[node] else ""
-        if leads[node] > 1:
-            role += f" ×{leads[node]}"
+        role = "sequencer" if partitions_led[node] else ""
+        if partitions_led[node] > 1:
+            role += f" ×{partitions_led[node]}"
         # Rounding leaves no bar for a node that writes only the checkpoints of Raft.
-        share = round((rates[node] or 0) / top, 2)
+        share = round((rates[node] or 0) / rate_max, 2)
         rows.append(
             (
                 (f" {frame.names(node):<4}", "text"),
                 (f"{role:<14}", "leader"),
+                # The name, the role, the rate and the borders take 29 cells with a margin.
                 *meter(share, max(1, size.width - 29), "bar"),
                 (f"{megabytes(rates[node]):>7}", "strong"),
             )
         )
-    note = counted(leads.total(), "partition") if leads else ""
+    note = counted(partitions_led.total(), "partition") if partitions_led else ""
     more = f" {len(shown)} of {len(rates)}" if len(shown) < len(rates) else ""
     return box([("Disks", "title"), (f"{more} in MB/s", "dim")], rows, *size, note)

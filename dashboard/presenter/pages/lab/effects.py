@@ -6,7 +6,8 @@ follow each other faster count as one, because nothing between them can be measu
 whether a difference counts.
 
 A knob is a setting of the running cluster. To turn it is to change its value. A `Figure` is one metric, such
-as writes per second; functions refer to one by its index in `ALL_FIGURES`.
+as writes per second; functions refer to one by its index in `ALL_FIGURES`. `machine` is the CPU load of the computer
+during a measurement. A lesson's slide has a caption, which may quote metrics that the lesson has `Measured`.
 """
 
 import re
@@ -39,6 +40,7 @@ from dashboard.presenter.text import Span, scaled
 from dashboard.presenter.view import Measured, Slide
 
 SETTLE_MS: Final = 2_500
+"""For this long after a change, the metrics still include the state before it."""
 SPAN_MS: Final = 1_500
 """A metric is the median of the frames in this time."""
 BURSTS_MS: Final = 10_000
@@ -48,6 +50,7 @@ NOISE_MS: Final = 5_000
 IDLE_WRITES_PER_S: Final = 2
 """A rate counts the writes of one second. So few say nothing about a cluster's speed."""
 _TURN: Final = re.compile(r"([^:;]+): ((?:[^;]|;(?! ))+) → ((?:[^;]|;(?! ))+)(?:; |$)")
+"""Matches each "label: old → new" in an event's text. They are separated by "; "."""
 
 Reading = tuple[float | None, ...]
 """A value for each of `ALL_FIGURES`; None if it is unknown."""
@@ -157,7 +160,7 @@ class Comparison(NamedTuple):
 
 
 class _Side(NamedTuple):
-    """The seconds before a change, or those after it."""
+    """The measurements on one side of a change, before or after it. `is_brief`: they cover less than `SPAN_MS`."""
 
     spreads: tuple[Spread | None, ...]
     machine: MachineLoad | None
@@ -167,22 +170,24 @@ class _Side(NamedTuple):
     def of(cls, history: History, start_ms: int, end_ms: int, shown: Reading) -> _Side:
         """Measure how much each metric varied in a period. `shown` has the values that the page displays."""
         samples = history.between(max(start_ms, end_ms - NOISE_MS), end_ms)
-        # The leader measures another latency than the load does.
+        # Latencies measured at the leader and at the client are not comparable, so keep only the newest kind.
         samples = [
             sample
             for sample in samples
             if sample.figures.at_client == samples[-1].figures.at_client
         ]
-        bursts = history.between(max(start_ms, end_ms - BURSTS_MS), end_ms)
+        long_period = history.between(max(start_ms, end_ms - BURSTS_MS), end_ms)
         spreads: list[Spread | None] = []
         for figure, value in zip(ALL_FIGURES, shown, strict=True):
             if value is None:
                 spreads.append(None)
                 continue
             values = list(map(figure.of, samples))
-            if figure is FIGURES[-1]:  # most single frames lie between two bursts
-                halves = bursts[: len(bursts) // 2], bursts[len(bursts) // 2 :]
+            # Write amplification comes in bursts that most frames miss, so compare two halves of a longer period.
+            if figure is FIGURES[-1]:
+                halves = long_period[: len(long_period) // 2], long_period[len(long_period) // 2 :]
                 values = [amplification(sample.figures for sample in half) for half in halves]
+            # Centre the spread on the displayed value, and widen it to include that value.
             low, _, high = spread_of(values) or (value,) * 3
             spreads.append(Spread(min(low, value), value, max(high, value)))
         is_brief = not samples or samples[-1].unix_ms - samples[0].unix_ms < SPAN_MS
@@ -222,19 +227,24 @@ class Change(NamedTuple):
         return "; ".join(turns) or f"{', '.join(self.turns)}: changed back"
 
     def explains(self, figure: Figure) -> bool:
-        """Tell whether a difference is this change's effect. Amplification also jumps with preallocation."""
+        """Tell whether this change can be the cause of a difference in `figure`.
+
+        Write amplification (`FIGURES[-1]`) and space also jump by themselves, so they count only for knobs that
+        affect the bytes written.
+        """
         return figure not in (FIGURES[-1], SPACE) or not _BYTE_KNOBS.isdisjoint(self.turns)
 
     def before(self, history: History) -> Reading:
         """Return the last metrics without the change."""
         if self.measured and self.measured.before:
             return self.measured.before
+        # Start where the previous change had settled, but early enough to cover a few frames.
         return reading(
             history, self.first_ms - 1, min(self.steady_ms, self.first_ms - SPAN_MS // 3)
         )
 
     def compared(self, history: History, now_ms: int) -> Comparison | None:
-        """Assess the difference of each metric; None if there are no metrics after the change yet."""
+        """Compare each metric before and after the change; None if there are no metrics after the change yet."""
         if (after := self.after(history, now_ms)) is None:
             return None
         end_ms = self.end_ms - 1 if self.end_ms else now_ms
@@ -242,12 +252,14 @@ class Change(NamedTuple):
         old = _Side.of(history, self.steady_ms, self.first_ms - 1, self.before(history))
         new = _Side.of(history, self.last_ms + SETTLE_MS, end_ms, after)
         machine = worst_load((old.machine, new.machine))
+        # A factor against an idle cluster means nothing. One side is also idle if the load was switched on or off.
         if old.is_idle or new.is_idle or KNOBS["load"].label in self.turns:
             return Comparison((Difference("idle"),) * len(ALL_FIGURES), machine)
+        # After a short or disturbed measurement, only a large factor counts as a difference.
         is_doubtful = old.is_brief or new.is_brief or (machine and machine.is_disturbed)
-        threshold = SURE if is_doubtful else SAME
+        factor_min = SURE if is_doubtful else SAME
         pairs = zip(old.spreads, new.spreads, strict=True)
-        return Comparison(tuple(compare(*spreads, threshold) for spreads in pairs), machine)
+        return Comparison(tuple(compare(*spreads, factor_min) for spreads in pairs), machine)
 
     def after(self, history: History, now_ms: int) -> Reading | None:
         """Return the last metrics that show only this change; None if there are none yet."""
@@ -259,16 +271,20 @@ class Change(NamedTuple):
 
 
 def changes_of(events: Sequence[Event]) -> list[Change]:
-    """Return the changes among some events, oldest first."""
+    """Group the knob events among `events` into changes, oldest first.
+
+    A change is ongoing until a sweep, a fault, a seal, split or merge of a log (`LOG_STEP`), or the next change ends
+    it.
+    """
     changes: list[Change] = []
-    swept_ms = 0
+    last_sweep_ms = 0
     for event in events:
         ongoing = changes[-1] if changes and changes[-1].end_ms is None else None
         at_ms = event.unix_ms
-        if event.kind == TUNED and event.step == SWEEP_STEP:  # it has a curve of its own
+        if event.kind == TUNED and event.step == SWEEP_STEP:  # a sweep has its own display
             if ongoing:
                 changes[-1] = ongoing._replace(end_ms=at_ms)
-            swept_ms = at_ms
+            last_sweep_ms = at_ms
         elif ongoing and _is_step_of(ongoing, event):
             changes[-1] = ongoing._replace(last_ms=at_ms)
         elif ongoing and (event.kind in FAULTS or event.step == LOG_STEP):
@@ -278,8 +294,9 @@ def changes_of(events: Sequence[Event]) -> list[Change]:
             if ongoing and at_ms < ongoing.turned_ms + SETTLE_MS:
                 changes[-1] = _with_turns(ongoing, turns, at_ms)
                 continue
-            moved_ms = max(swept_ms, changes[-1].last_ms if changes else 0)
-            steady_ms = moved_ms + SETTLE_MS if moved_ms or changes else 0
+            # The metrics before this change are valid once the previous change or sweep has settled.
+            previous_ms = max(last_sweep_ms, changes[-1].last_ms if changes else 0)
+            steady_ms = previous_ms + SETTLE_MS if previous_ms or changes else 0
             if ongoing:
                 changes[-1] = ongoing._replace(end_ms=at_ms)
             changes.append(
@@ -293,7 +310,7 @@ def _turns_of(event: Event) -> dict[str, tuple[str, str]]:
     turns = {label: (old, new) for label, old, new in _TURN.findall(event.text)}
     if _HARDWARE_KNOBS.isdisjoint(turns):
         return turns
-    # The timers were only adapted to the new hardware.
+    # A change of hardware also adapts the timers. That is a side effect, so leave the timers out.
     return {label: values for label, values in turns.items() if label not in _TIMER_KNOBS}
 
 
@@ -307,7 +324,7 @@ def _with_turns(change: Change, turns: dict[str, tuple[str, str]], at_ms: int) -
 
 
 def as_measured(changes: Sequence[Change], slide: Slide | None) -> list[Change]:
-    """Give each change that a lesson has made the metrics of its caption, so that both say the same."""
+    """Attach a lesson's own measurements to the changes that it made, so that the page agrees with the lesson's caption."""
     measurements = [measured for measured in slide.measured if measured.after] if slide else []
 
     def measurement_of(change: Change) -> Measured | None:
@@ -321,11 +338,13 @@ def as_measured(changes: Sequence[Change], slide: Slide | None) -> list[Change]:
 
 
 def printed(events: Sequence[Event], slide: Slide | None) -> Measured | None:
-    """Return what the caption has measured last, unless a knob or a fault has changed the cluster since."""
+    """Return the last measurement that a lesson's caption quotes; None if a knob change or a fault has outdated it."""
     if slide is None or not slide.measured:
         return None
-    later = (event.kind for event in events if event.unix_ms > slide.measured[-1].until_ms)
-    return None if any(kind == TUNED or kind in FAULTS for kind in later) else slide.measured[-1]
+    later_kinds = (event.kind for event in events if event.unix_ms > slide.measured[-1].until_ms)
+    return (
+        None if any(kind == TUNED or kind in FAULTS for kind in later_kinds) else slide.measured[-1]
+    )
 
 
 def _is_step_of(change: Change, event: Event) -> bool:
@@ -335,18 +354,22 @@ def _is_step_of(change: Change, event: Event) -> bool:
 
 
 def charted(chosen: int | None, changes: Sequence[Change]) -> int:
-    """Return the index in `FIGURES` that the user has chosen, or else the one that suits the last change."""
+    """Return the index of the metric to chart: the user's choice, or else the one that suits the last change.
+
+    A choice among `OF_TIMERS` is ignored, because only a sweep measures those metrics.
+    """
     if chosen is not None and chosen not in OF_TIMERS:
         return chosen
     return suited([*changes[-1].turns] if changes else [])
 
 
 def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, ...]:
-    """Return the indexes in `ALL_FIGURES` that the table lists. While the engine matters, its space replaces the p99."""
+    """Return the indexes in `ALL_FIGURES` of the metrics to list, which depend on the load and the engine."""
     if frame and frame.knobs and frame.knobs.writes_records:
         return _WRITES, _MEDIAN, _PAYLOAD, _P99, _AMPLIFICATION  # records are not Raft entries
     if frame and (reading_load(frame) or reads_of(frame).reads_per_s):
         return _WRITES, _MEDIAN, _PER_FSYNC, *OF_READS
+    # If the storage engine writes files or has just changed, its disk space replaces the p99.
     has_files = frame and frame.knobs and frame.knobs.engine != "memory"
     if has_files or (changes and KNOBS["engine"].label in changes[-1].turns):
         return _WRITES, _MEDIAN, _PER_FSYNC, _PAYLOAD, _AMPLIFICATION, _SPACE
@@ -354,29 +377,41 @@ def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, 
 
 
 def suited(turned: list[str]) -> int:
-    """Return the index in `FIGURES` that shows best what the knobs with these labels do."""
+    """Return the index in `ALL_FIGURES` of the metric that best shows the effect of the knobs with these labels.
+
+    For one knob, `_CHARTED` decides. The default is 0, writes per second.
+    """
     if len(turned) > 1 and not _READ_KNOBS.isdisjoint(turned):
-        return OF_READS[1]
+        return OF_READS[1]  # the latency of reads
     return next((index for name, index in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
 
 
 def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
-    """Return the metrics at a moment, from frames after `start_ms`."""
-    longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
-    # A busy screen skips frames, so the span ends at the last one that it has.
-    samples = [sample for sample in longer if sample.unix_ms > longer[-1].unix_ms - SPAN_MS]
+    """Return the value of each metric at `unix_ms`, using only the frames after `start_ms`.
+
+    A value is the median over `SPAN_MS`. Write amplification covers `BURSTS_MS` instead, and space is the newest
+    value.
+    """
+    long_period = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
+    # A busy dashboard skips frames, so count the span back from the newest sample, not from `unix_ms`.
+    samples = [
+        sample for sample in long_period if sample.unix_ms > long_period[-1].unix_ms - SPAN_MS
+    ]
     values: list[float | None] = []
     for figure in ALL_FIGURES:
         known = [value for value in map(figure.of, samples) if value is not None]
         values.append(median_low(known) if known else None)
-    is_busy = (values[_WRITES] or 0) > IDLE_WRITES_PER_S
-    values[_AMPLIFICATION] = amplification(sample.figures for sample in longer) if is_busy else None
+    has_writes = (values[_WRITES] or 0) > IDLE_WRITES_PER_S
+    values[_AMPLIFICATION] = (
+        amplification(sample.figures for sample in long_period) if has_writes else None
+    )
     values[_SPACE] = SPACE.of(samples[-1]) if samples else None
     return tuple(values)
 
 
 def number(value: float) -> str:
-    """Format a metric with at least two digits that count."""
+    """Format a metric with at least two significant digits: "1,234", "5.6", "0.078"."""
+    # These limits are the values that round up to 100.0 and to 1.0.
     if value >= 99.95 or not value:
         return scaled(value, width=7)
     if value >= 0.995:
@@ -391,17 +426,18 @@ def verdict(figure: Figure, difference: Difference, machine: MachineLoad | None)
     """
     if difference.ratio is None:
         return "" if difference.outcome == "idle" else difference.outcome, "dim"
-    times = max(difference.ratio, 1 / difference.ratio)
-    words = f"{times:.1f}" if times < 9.95 else scaled(times, width=4)
-    text = f"{'↑' if difference.ratio > 1 else '↓'} {words}×"
+    factor = max(difference.ratio, 1 / difference.ratio)
+    factor_text = f"{factor:.1f}" if factor < 9.95 else scaled(factor, width=4)
+    text = f"{'↑' if difference.ratio > 1 else '↓'} {factor_text}×"
     if machine and machine.is_disturbed:
         return f"{text}?", "dim"
     is_better = (difference.ratio - 1) * figure.better > 0
+    # The style of a leader serves as the colour of an improvement.
     return text, "leader" if is_better else "warn"
 
 
 def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Span:
-    """Say in at most 44 cells what limits a comparison; empty if nothing does."""
+    """Return a note of at most 44 cells on why a comparison has no factors or is unreliable; empty if there is no reason."""
     outcomes = {difference.outcome for difference in differences}
     if outcomes == {"idle"} and not (machine and machine.is_disturbed):
         return "no factors: one side was idle", "dim"
@@ -413,7 +449,7 @@ def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Sp
 
 
 def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
-    """Return before and after in one line, for the three metrics that this kind of change is about."""
+    """Return a change's effect in one line, such as "writes/s 900 → 4,000", for the three metrics that suit its knobs."""
     before = change.before(history)
     after = change.after(history, now_ms)
     if after is None:

@@ -1,6 +1,7 @@
 """The panel of knobs, made from `cluster.emulator.knobs.table`, and what a click on it means.
 
 A knob is a setting of the running cluster. A control is a knob, or the button that cuts the power.
+A knob's `part` is its category, such as "load" or "timers". The palette is the dashboard's command prompt.
 """
 
 from typing import Final
@@ -22,25 +23,30 @@ _TITLED_FROM: Final = 16
 
 
 def _is_only_in_palette(name: str, knobs: Knobs) -> bool:
-    """A page of 36 rows has no room for these two knobs, so each gets its row only once it is turned."""
+    """Tell whether the panel hides a knob, so that only the command palette offers it.
+
+    A page of 36 rows has no room for two of the knobs, so each appears only while it differs from its default.
+    """
     if name == "client_batching":
         return not knobs.client_batching
     return name == "commit_delay_ms" and knobs.commit_delay_ms == Knobs().commit_delay_ms
 
 
 def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
-    """Return the controls by the titles of their sections. Those of records and of the pace show only when they apply."""
+    """Return the names of the controls by section title, in the panel's order, without knobs that have no effect now."""
     knobs = frame.knobs if frame and frame.knobs else Knobs()
+    # Live knobs change without a restart. The others have the last section.
     live = [knob for knob in KNOBS.values() if not (knob.needs_restart or knob.lacks_effect(knobs))]
     live = [knob for knob in live if not _is_only_in_palette(knob.name, knobs)]
 
     def names(part: str) -> list[str]:
-        """Return the names of the knobs in one part of the knob table."""
+        """Return the live knobs of one category, except those that `_OF_RAFT` moves to the section "cluster"."""
         return [knob.name for knob in live if knob.part == part and knob.name not in _OF_RAFT]
 
     has_records = frame is None or not KNOBS["load_type"].refusal(frame.kind)
     records = names("records") if has_records else []
     return {
+        # The first knob of records is the load type (keys or records), so it belongs with the load.
         "": names("load") + records[:1],
         "distributed log": records[1:],
         "emulated": hardware_controls(frame) if frame and frame.emulation else [],
@@ -58,7 +64,7 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
 
 
 def hardware_controls(frame: ClusterFrame) -> list[str]:
-    """Return the knobs of a cluster on emulated hardware. Without any, the palette offers them."""
+    """Return the names of the knobs for emulated hardware that have an effect with the present settings."""
     knobs = frame.knobs or Knobs()
     return [
         knob.name
@@ -73,12 +79,12 @@ def controls(frame: ClusterFrame | None) -> tuple[str, ...]:
 
 
 def selected(frame: ClusterFrame | None, view: View) -> str:
-    """Return the control under the cursor. If its group has closed, this is the last knob of the load."""
+    """Return the control under the cursor. If that control is now hidden, return the last knob of the first section."""
     return view.lab.control if view.lab.control in controls(frame) else _sections(frame)[""][-1]
 
 
 def _lines(frame: ClusterFrame | None) -> tuple[str, ...]:
-    """Return the controls and the titles. A title has a space before it, because a knob may have its name."""
+    """Return the panel's lines: section titles and control names. A leading space tells a title from a name."""
     lines: list[str] = []
     for title, names in _sections(frame).items():
         if names:
@@ -100,13 +106,13 @@ WIDTH_MIN: Final = _VALUE_X + len("unlimited") + _ARROW_CELLS + 1
 def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Return the panel in a box of exactly `size`."""
     lines = _visible(frame, view, size)
-    inner = size.inner_width
+    inner_width = size.inner_width
     rows = list[Row]()
-    shown = controls(frame)
+    all_controls = controls(frame)
     chosen = selected(frame, view)
     for name in lines:
-        if name not in shown:
-            rows.append(((" ", "text"), *rule([(name.strip(), "dim")], inner - 2)))
+        if name not in all_controls:  # the title of a section
+            rows.append(((" ", "text"), *rule([(name.strip(), "dim")], inner_width - 2)))
             continue
         is_chosen = name == chosen
         spans = (
@@ -114,20 +120,28 @@ def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
             if name == POWER
             else _knob(KNOBS[name], frame, view, size.width)
         )
-        row = fit([("▸" if is_chosen else " ", "cursor"), *spans], inner)
+        row = fit([("▸" if is_chosen else " ", "cursor"), *spans], inner_width)
         rows.append(highlighted(row, when=is_chosen))
-    hidden = len({*shown} - {*lines})
-    return box([("Knobs", "title")], rows, *size, f"{hidden} more" if hidden > 0 else "↑↓ select")
+    scrolled_out = len({*all_controls} - {*lines})
+    return box(
+        [("Knobs", "title")],
+        rows,
+        *size,
+        f"{scrolled_out} more" if scrolled_out > 0 else "↑↓ select",
+    )
 
 
 def control_at(
     view: View, size: Size, x: int, y: int, frame: ClusterFrame | None = None
 ) -> tuple[str, int | None] | None:
-    """Return the control in a cell, and its part: -1 or 1 for an arrow, 0 for the value, None for the label."""
+    """Return the control at a click position (`x`, `y`) in the panel, and what was clicked; None if there is no control.
+
+    The second value is -1 or 1 for the left or right arrow, 0 for the value or the button, and None for the label.
+    """
     lines = _visible(frame, view, size)
     if x >= size.width or not 1 <= y <= len(lines):
         return None
-    name = lines[y - 1]
+    name = lines[y - 1]  # row 0 is the border
     if name not in controls(frame):  # the title of a section
         return None
     if name == POWER:
@@ -141,7 +155,7 @@ def control_at(
 
 
 def takes_load(frame: ClusterFrame) -> bool:
-    """Tell whether the screen may suggest a load. Of real servers, it is known to fit only etcd and Kafka."""
+    """Tell whether the screen may suggest a load. Among real servers, the load is known to work only with etcd and Kafka."""
     return not KNOBS["load"].refusal(frame.kind) and frame.server in ("", "etcd", "kafka")
 
 
@@ -167,12 +181,14 @@ def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, .
     """Return the lines of the panel that fit, scrolled so that the selected control is visible."""
     lines = _lines(frame)
     room = max(0, size.inner_height)
+    # Leave out the section titles in a low panel, or if that makes all controls fit.
     if size.height < _TITLED_FROM or len(controls(frame)) <= room < len(lines):
         lines = controls(frame)
     name = selected(frame, view)
     sweep = frame.sweep if frame else None
     if name == lines[0] and sweep and sweep.state == "measuring" and sweep.knob in lines:
-        name = sweep.knob  # a lesson or a command began the sweep, and the cursor has not moved
+        # The cursor is still at the top, as when a lesson or a command began the sweep. Show the swept knob.
+        name = sweep.knob
     first = max(0, lines.index(name) + 1 - room)
     return lines[first : first + room]
 
@@ -184,7 +200,7 @@ def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
         return [("cut the power".ljust(_LABEL_CELLS) + words, "dim")]
     if view.readonly:
         return [("cut the power", "dim")]
-    return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]
+    return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]  # with its shortcut
 
 
 def _predates_timers(frame: ClusterFrame) -> bool:
@@ -198,13 +214,15 @@ def _predates_timers(frame: ClusterFrame) -> bool:
 def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:
     """Return a knob's row: "writers   ←  64  →". A requested value is shown until it takes effect."""
     label = knob.label.ljust(_LABEL_CELLS)
-    room = width - _VALUE_X - _ARROW_CELLS - 1
+    value_width = width - _VALUE_X - _ARROW_CELLS - 1
     is_unknown = knob.part == "timers" and view.mode != "live" and _predates_timers(frame)
+    # Without a value to turn, the row is dim and has no arrows.
     if frame.knobs is None or knob.refusal(frame.kind) or is_unknown:
         words = "not available" if frame.knobs and knob.refusal(frame.kind) else UNKNOWN
-        return [(label + words.center(room + 2 * _ARROW_CELLS), "dim")]
+        return [(label + words.center(value_width + 2 * _ARROW_CELLS), "dim")]
     requested = dict(view.lab.wanted) if view.mode == "live" else {}
     value = requested.get(knob.name, knob.of(frame.knobs))
+    # "cut" is the colour of a dangerous value, and "stale" that of one that is not in force yet.
     style = "cut" if knob.warning(value) else "strong"
     if knob.name in requested:
         style = "stale"
@@ -216,4 +234,9 @@ def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]
 
     less = arrow(" ← ", -1)
     more = arrow(" → ", 1)
-    return [(label, "text"), less, (clip(knob.show(value), room).center(room), style), more]
+    return [
+        (label, "text"),
+        less,
+        (clip(knob.show(value), value_width).center(value_width), style),
+        more,
+    ]

@@ -9,7 +9,8 @@ state               the policy in force, and the lost writes
 help                about the selected knob
 
 A knob is a setting of the running cluster. A `Figure` is one metric, such as writes per second; functions
-refer to one by its index in `ALL_FIGURES`.
+refer to one by its index in `ALL_FIGURES`. A sweep runs the load at several values of one knob. A load of records
+appends to a distributed log instead of writing keys. `printed` gives the metrics that a lesson's caption quotes.
 """
 
 from collections.abc import Sequence
@@ -77,7 +78,7 @@ _SCROLLED_MAX: Final = 6
 
 
 def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
-    """Return the size of the knobs, which are in the upper left corner of the page."""
+    """Return the size of the panel of knobs, in the upper left corner of a page of `size`."""
     is_emulated = frame is not None and frame.emulation is not None
     height = size.height - 1  # the row of the state
     if size.height >= _HELP_FROM:
@@ -87,19 +88,21 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
     if _time_place(frame, size) == "below":
         height -= LOW_ROWS
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
+        # A narrow page has the metrics below the knobs, so leave rows for their box.
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
     spare = height - knobs.height_of(frame)
     if frame is not None and is_emulated:  # hardware knobs take no room from the list of changes
         spare += len(knobs.hardware_controls(frame)) + 2
+    # Make room for the boxes of nodes and changes below the panel, if few enough knobs then scroll out of sight.
     if spare + _SCROLLED_MAX >= _LOWER_ROWS[0]:
-        below_all = height - len(knobs.controls(frame)) - 2  # the titles give way first
-        lower = max(below_all, min(spare + _SCROLLED_MAX, _THREE_CHANGES_ROWS))
-        height -= min(lower, _LOWER_ROWS[-1])
+        spare_without_titles = height - len(knobs.controls(frame)) - 2
+        lower_height = max(spare_without_titles, min(spare + _SCROLLED_MAX, _THREE_CHANGES_ROWS))
+        height -= min(lower_height, _LOWER_ROWS[-1])
     return Size(knobs.WIDTH_MIN + 4 if size.width >= 110 else knobs.WIDTH_MIN, height)
 
 
 def figure_at(size: Size, x: int, y: int) -> int | None:
-    """Return which row of the metrics a cell is in."""
+    """Return which row of the metrics table is at a click position, from 0; None if the click is outside the table."""
     first_y = 2 if size.height >= _ROOMY else 1  # below the box's edge and the column titles
     index = y - first_y
     return index if x >= panel_size(size).width and 0 <= index < len(FIGURES) else None
@@ -112,53 +115,63 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     panel = panel_size(size, frame)
     changes = as_measured(changes_of(picture.events), view.slide)
     rows = knobs.knob_rows(frame, view, panel)
-    width = size.width - panel.width
-    place = _time_place(frame, size)
+    right_width = size.width - panel.width
+    time_place = _time_place(frame, size)
     measured = printed(picture.events, view.slide)
-    times = time_rows(frame, size.width, measured) if place == "below" else ()
-    bottom = [*times, *limit_rows(frame, size.width), _state_row(frame, view, size.width)]
+    time_below = time_rows(frame, size.width, measured) if time_place == "below" else ()
+    bottom = [*time_below, *limit_rows(frame, size.width), _state_row(frame, view, size.width)]
     if size.height >= _HELP_FROM:
         bottom.append(((" ", "text"), knobs.explanation(frame, knobs.selected(frame, view))))
-    room = size.height - len(bottom)
-    if not width:
-        rows += _effect_rows(picture, view, changes, Size(size.width, room - len(rows)), size)
+    main_height = size.height - len(bottom)
+    if not right_width:  # the knobs take the full width, so the metrics go below them
+        rows += _effect_rows(
+            picture, view, changes, Size(size.width, main_height - len(rows)), size
+        )
     else:
-        effects = _effect_rows(picture, view, changes, Size(width, len(rows)), size)
-        rows = side_by_side(rows, _filled(effects, Size(width, len(rows))))
-        if (height := room - len(rows)) > 0:
-            nodes = _node_rows(picture, frame, view, Size(panel.width, height))
-            rows += side_by_side(nodes, _change_rows(picture, changes, Size(width, height)))
-    return _filled([*_filled(rows, Size(size.width, room)), *bottom], size)
+        effects = _effect_rows(picture, view, changes, Size(right_width, len(rows)), size)
+        rows = side_by_side(rows, _filled(effects, Size(right_width, len(rows))))
+        if (lower_height := main_height - len(rows)) > 0:
+            nodes = _node_rows(picture, frame, view, Size(panel.width, lower_height))
+            rows += side_by_side(
+                nodes, _change_rows(picture, changes, Size(right_width, lower_height))
+            )
+    return _filled([*_filled(rows, Size(size.width, main_height)), *bottom], size)
 
 
 def _effect_rows(
     picture: Picture, view: View, changes: Sequence[Change], size: Size, page: Size
 ) -> tuple[Row, ...]:
-    """Return a sweep, or else the metrics above the chart or the disks, as far as they fit."""
+    """Return the area that shows the knobs' effect: a sweep, or else the metrics above the chart or the disks.
+
+    `size` is the room for this area, and `page` the size of the whole page, which decides the layout.
+    """
     frame = picture.frame
     assert frame is not None
     if frame.sweep:
         return sweep_rows(frame.sweep, view, size)
-    *figures, note, edge = _figure_rows(picture, view, changes, Size(size.width, page.height))
+    *metric_rows, caveat_row, bottom_border = _figure_rows(
+        picture, view, changes, Size(size.width, page.height)
+    )
     has_disks = shows_disks(frame, view)
-    if has_disks:  # they are what this load is about, so the lower metrics give way
-        del figures[max(2, size.height - len(frame.nodes) - 3) :]
-    room = Size(size.width, size.height - len(figures) - 1)
-    if room.height < 4:
-        return *figures, note, edge
+    if has_disks:  # drop the last metrics, so that each node's disk gets a row
+        del metric_rows[max(2, size.height - len(frame.nodes) - 3) :]
+    room = Size(size.width, size.height - len(metric_rows) - 1)
+    if room.height < 4:  # too low for a chart
+        return *metric_rows, caveat_row, bottom_border
     if _time_place(frame, page) == "beside":
         height = room.height - 1
-        left = size.width - TALL_MIN.width
-        chart = _chart_rows(picture, view, changes, Size(left, height))
+        chart_width = size.width - TALL_MIN.width
+        chart = _chart_rows(picture, view, changes, Size(chart_width, height))
         time = time_panel(frame, Size(TALL_MIN.width, height), printed(picture.events, view.slide))
-        return *figures, note, edge, *side_by_side(chart, time)
-    upper, *pane = (
+        return *metric_rows, caveat_row, bottom_border, *side_by_side(chart, time)
+    top_border, *pane = (
         disk_rows(frame, room, printed(picture.events, view.slide))
         if has_disks
         else _chart_rows(picture, view, changes, room)
     )
-    joint = (("├", "frame"), *cut(upper, 1, size.width - 1), ("┤", "frame"))
-    return *figures, note, joint, *pane
+    # The two boxes share one border, made from the lower box's top border with its title.
+    divider = (("├", "frame"), *cut(top_border, 1, size.width - 1), ("┤", "frame"))
+    return *metric_rows, caveat_row, divider, *pane
 
 
 def _time_place(frame: ClusterFrame | None, size: Size) -> Literal["beside", "below", "nowhere"]:
@@ -179,13 +192,18 @@ def _filled(rows: Sequence[Row], size: Size) -> tuple[Row, ...]:
 def _figure_rows(
     picture: Picture, view: View, changes: Sequence[Change], room: Size
 ) -> tuple[Row, ...]:
-    """Return the present metrics. Until a fault interferes, compare them with those before the last change."""
+    """Return the box of metrics: each one's present value, and a sparkline if there is room.
+
+    While the last change of knobs is ongoing (no fault or sweep has ended it), a row also has the value before the
+    change, and the factor between the two.
+    """
     history = picture.history
     now_ms = picture.now_ms
     change = changes[-1] if changes and changes[-1].end_ms is None else None
     before = change.before(history) if change else None
     after = change.after(history, now_ms) if change else None
     compared = change.compared(history, now_ms) if change else None
+    # Until the metrics have settled, show provisional values from the frames since the last change.
     now = after or reading(history, now_ms, changes[-1].last_ms - 1 if changes else 0)
     seconds = min(_SPARK_SECONDS[-1], room.width - _FIGURES_WIDTH_MIN - 4)
     past = history.series(now_ms, 1_000, seconds) if seconds in _SPARK_SECONDS else []
@@ -205,11 +223,11 @@ def _figure_rows(
         style = "dim"
         if change and compared and change.explains(figure):
             factor, style = verdict(figure, compared.differences[index], compared.machine)
-        if len(factor) > 6:
+        if len(factor) > 6:  # wider than its column
             factor = factor.replace(" ", "")
         values = [figure.of(sample) for sample in past]
         highest = max(filter(None, values), default=0)
-        line = sparkline(values, highest * 8 / 7, len(past))  # leaves a gap to the row above
+        line = sparkline(values, highest * 8 / 7, len(past))  # 7/8 high: a gap to the row above
         rows.append(
             (
                 (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
@@ -235,58 +253,62 @@ def _titled(change: Change, width: int) -> list[Span]:
     """Return a change as a title, such as "◆2 writers: 1 → 64", shortened to `width`."""
     mark = f"◆{change.number} "
     text = str(change)
-    turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
-    for omitted in range(len(turns)):  # the oldest turns give way
+    new_values = [f"{label} {new}" for label, (_, new) in change.turns.items()]
+    # While the text is too long, drop the old values first, and then one knob after another, the oldest first.
+    for omitted in range(len(new_values)):
         if len(mark + text) > width:
             ellipsis = ["…"] if omitted else []
-            text = ", ".join(ellipsis + turns[omitted:])
+            text = ", ".join(ellipsis + new_values[omitted:])
     return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
 
 
 def _chart_rows(
     picture: Picture, view: View, changes: Sequence[Change], size: Size
 ) -> tuple[Row, ...]:
-    """Return one metric over the last minute."""
+    """Return the chart of one metric over the last minute, with a row of marks for changes (◆1) and faults above it."""
     figure = ALL_FIGURES[charted(view.lab.figure, changes)]
-    steps = size.width - _SCALE_CELLS - 4
+    columns = size.width - _SCALE_CELLS - 4
     height = size.inner_height - 1
-    step_ms = WINDOW_MS // steps
+    step_ms = WINDOW_MS // columns
     values = [
-        figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
+        figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, columns)
     ]
 
     def cell_of(unix_ms: int) -> int:
         """Return the chart's column for a time; negative if it is too old."""
-        return steps - 1 - (picture.now_ms // step_ms - unix_ms // step_ms)
+        return columns - 1 - (picture.now_ms // step_ms - unix_ms // step_ms)
 
-    # The scale fits the last change. An older value, which may be 100 times as high, ends in an arrow.
-    compared = values[max(0, cell_of(changes[-1].steady_ms)) :] if changes else values
-    highest = max(filter(None, compared if any(compared) else values), default=1)
-    top = nice_ceiling(1_000 * highest) / 1_000
-    marked = {cell_of(change.first_ms): change.number for change in changes}
-    marks: list[Span] = [(" ", "text")] * (steps + 1)
+    # Scale to the values just before and after the last change. An older, higher bar is cut off with an arrow.
+    recent = values[max(0, cell_of(changes[-1].steady_ms)) :] if changes else values
+    highest = max(filter(None, recent if any(recent) else values), default=1)
+    # `nice_ceiling` returns at least 10, so work in thousandths to allow a maximum below that.
+    scale_max = nice_ceiling(1_000 * highest) / 1_000
+    change_at = {cell_of(change.first_ms): change.number for change in changes}
+    marks: list[Span] = [(" ", "text")] * (columns + 1)
     for event in picture.events:
         if event.kind in FAULTS and cell_of(event.unix_ms) >= 0:
             marks[cell_of(event.unix_ms)] = event_sign(event.kind)
-    for cell, number in marked.items():
+    for cell, number in change_at.items():
         if cell >= 0:
             marks[cell : cell + len(f"◆{number}")] = [(sign, "mark") for sign in f"◆{number}"]
-    rows: list[Row] = [((" " * (_SCALE_CELLS + 1), "text"), *merged(marks[: steps + 1]))]
-    scale = {
+    rows: list[Row] = [((" " * (_SCALE_CELLS + 1), "text"), *merged(marks[: columns + 1]))]
+    scale_labels = {
         1: "0",
-        height: scaled(top, _SCALE_CELLS - 1).replace(".0", "") if top >= 1 else f"{top:g}",
+        height: scaled(scale_max, _SCALE_CELLS - 1).replace(".0", "")
+        if scale_max >= 1
+        else f"{scale_max:g}",
     }
-    newest = max(marked, default=-1)
+    last_change_x = max(change_at, default=-1)
     for line in range(height, 0, -1):
         spans: list[Span] = []
         for x, value in enumerate(values):
-            is_off_scale = line == height and (value or 0) > top
-            sign = "↑" if is_off_scale else column(value, top, height, line)
-            if sign == " " and x in marked:
+            is_off_scale = line == height and (value or 0) > scale_max
+            sign = "↑" if is_off_scale else column(value, scale_max, height, line)
+            if sign == " " and x in change_at:
                 spans.append(("┊", "dim"))
             else:
-                spans.append((sign, "bar" if x > newest else "calm"))
-        rows.append(((f"{scale.get(line, ''):>{_SCALE_CELLS}} ", "dim"), *merged(spans)))
+                spans.append((sign, "bar" if x > last_change_x else "calm"))
+        rows.append(((f"{scale_labels.get(line, ''):>{_SCALE_CELLS}} ", "dim"), *merged(spans)))
     title = [(figure.label, "title"), (figure.unit and f" in{figure.unit}", "dim")]
     upper, *body, lower = box(title, rows, *size)
     return (upper, *body, time_axis(lower, step_ms))
@@ -319,13 +341,14 @@ def _change_rows(picture: Picture, changes: Sequence[Change], size: Size) -> tup
 
 
 def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
-    """Name the policy in force, the active faults, and what has become of the load's writes."""
+    """Return the status row: the sync policy, warnings and active faults on the left, and the load's writes on the right."""
     right = _load_spans(frame, view)
     left: list[Span] = []
     if frame.knobs is None:
         left = [(" this cluster reports no knobs", "dim")]
     elif not KNOBS["sync"].refusal(frame.kind):
         left = [(" in force: ", "dim"), (frame.knobs.policy + commit_delay_note(frame), "strong")]
+    # Warn if the load runs fewer writers than were requested. With Poisson arrivals, that knob has no effect.
     if (
         frame.knobs
         and frame.load
@@ -334,7 +357,10 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
     ):
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
     if news := _load_news(frame):
+        # If both do not fit, the overload and the latencies replace the policy.
         left = news if width_of([*left, *news, *right]) > width else left + news
+    # Nodes short of CPU stretch their election timeout. If that overrides a short timeout that the user set, the
+    # warning replaces the text so far. Otherwise it is added only if there is room.
     stretch = stretch_of(frame)
     if stretch and stretch.overrules_user:
         left = _stretched(frame)
@@ -349,7 +375,7 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
 
 
 def summary_spans(picture: Picture) -> list[Span]:
-    """Return the state of the load, a stretched timeout, and the sync policy unless it is the default, for the first screen."""
+    """Return notes for the first screen: lost writes, `_load_news`, an unusual sync policy, a stretched timeout."""
     frame = picture.frame
     if frame is None or frame.knobs is None:
         return []
@@ -359,7 +385,7 @@ def summary_spans(picture: Picture) -> list[Span]:
 
 
 def _load_news(frame: ClusterFrame) -> list[Span]:
-    """Return the queue of an overload, and the median latency of each region's writes."""
+    """Return a warning if the load overloads the cluster, and the median latency of the writes from each region."""
     if (load := frame.load) is None:
         return []
     spans = [(f"  {load.overload} ", "warn")] if load.overload else []
@@ -385,7 +411,7 @@ def _lost(frame: ClusterFrame) -> list[Span]:
 
 
 def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
-    """Count the load's acknowledged and lost writes, or say why it does not write."""
+    """Return the load's status: its acknowledged, lost or stale operations, its problem, or the key that starts it."""
     load = frame.load
     is_on = frame.knobs is not None and frame.knobs.load
     lost = _lost(frame)
@@ -398,6 +424,7 @@ def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
             (f" {load.stale:,} of {load.reads:,} answers stale ", "warn" if load.stale else "dim")
         ]
     if load and (lost or is_on):
+        # An audit counts the lost writes. Claim "0 lost" only after one has run.
         audited = ", 0 lost" if load.audits else ""
         return lost or [(f" {load.acked:,} acknowledged{audited} ", "dim")]
     can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)

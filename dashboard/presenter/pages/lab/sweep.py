@@ -1,7 +1,8 @@
 """A sweep: one metric over the values of a knob, as a curve with its spread and as a table.
 
 A sweep runs the load at several values of one setting (knob). A `Figure` is one metric, such as writes per
-second; functions refer to one by its index in `ALL_FIGURES`.
+second; functions refer to one by its index in `ALL_FIGURES`. Each value is measured in several runs (`sweep.turns`).
+A `Spread` is the low, median and high result of those runs.
 """
 
 from collections.abc import Sequence
@@ -50,7 +51,11 @@ def swept_figure(sweep: Sweep, view: View) -> int:
 
 
 def main_figure(sweep: Sweep) -> int:
-    """Return the index in `ALL_FIGURES` that suits the knob."""
+    """Return the index in `ALL_FIGURES` of the metric that a sweep shows by default.
+
+    This is the median latency for a sweep of the Poisson arrival rate, and the time without a leader for a Raft
+    timer.
+    """
     if sweep.is_of_open_loop:
         return _LATENCIES[0]
     return OF_TIMERS[0] if _is_of_timer(sweep) else suited([_label(sweep)])
@@ -59,6 +64,7 @@ def main_figure(sweep: Sweep) -> int:
 def measured_figures(sweep: Sweep) -> tuple[int, ...]:
     """Return the indexes in `ALL_FIGURES` that this sweep measures."""
     reads = OF_READS if sweep.knobs.has_reads or sweep.knob in READ_KNOBS else ()
+    # Every sweep measures the metrics of writes, which come before those of reads in `ALL_FIGURES`.
     return *range(OF_READS[0]), *reads, *(OF_TIMERS if _is_of_timer(sweep) else ())
 
 
@@ -68,7 +74,7 @@ def _is_of_timer(sweep: Sweep) -> bool:
 
 
 def timer_notes(sweep: Sweep) -> list[str]:
-    """Say what limits the metrics in the sweep of a timer."""
+    """Return notes on the sweep of a Raft timer: how coarse the election rate is, and the effect of leases."""
     notes = []
     if any(turn.elections_per_min for turn in sweep.turns):
         notes.append("one election in a 3 s run is about 20/min")
@@ -78,20 +84,26 @@ def timer_notes(sweep: Sweep) -> list[str]:
 
 
 def _trade_rows(sweep: Sweep) -> list[Row]:
-    """Return the table of a timer: what a short timeout gains, beside what it costs."""
+    """Return the table for the sweep of a timer: at each value, the time without a leader beside the needless elections."""
     rows: list[Row] = [
         ((f" {'':<13}{'ms without':>12}{'needless':>16}", "dim"),),
         ((f" {_label(sweep):<13}{'a leader':>12}{'elections/min':>16}", "dim"),),
     ]
-    for gap, elections in zip(*(cells_of(sweep, index) for index in OF_TIMERS), strict=True):
+    for leaderless, elections in zip(*(cells_of(sweep, index) for index in OF_TIMERS), strict=True):
         rows.append(
-            ((f" {gap.value:<13}", "text"), (f"{gap.median:>12}{elections.median:>16}", "strong"))
+            (
+                (f" {leaderless.value:<13}", "text"),
+                (f"{leaderless.median:>12}{elections.median:>16}", "strong"),
+            )
         )
     return rows + [((f" {note}", "dim"),) for note in timer_notes(sweep)]
 
 
 def cells_of(sweep: Sweep, index: int) -> list[Cells]:
-    """Return the table of one of `ALL_FIGURES`. A factor compares with the first value."""
+    """Return the table's texts for the metric `ALL_FIGURES[index]`, a row per value of the knob.
+
+    A row's verdict is the factor by which it differs from the first row.
+    """
     knob = KNOBS.get(sweep.knob)
     machine = sweep.machine
     return [
@@ -106,9 +118,10 @@ def cells_of(sweep: Sweep, index: int) -> list[Cells]:
 
 
 def _value_table(label: str, cells: Sequence[Cells], inner: int) -> list[Row]:
-    """Return the titles, and for each value of the knob its median, spread and factor."""
+    """Return the column titles, and for each value of the knob its median, spread and factor, in `inner` cells."""
     value_width = max(len(label), *(len(row.value) for row in cells))
     room = inner - _MEDIAN_AND_FACTOR_CELLS
+    # The spreads get their room first, and the knob's values are clipped to what remains.
     spread_wanted = max(room - value_width, *(len(row.spread) + 1 for row in cells))
     spread_width = min(_SPREAD_CELLS_MAX, spread_wanted)
     value_width = min(value_width, max(1, room - spread_width))
@@ -137,10 +150,16 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     differences = [point.difference for point in curve if point.difference]
     if index in OF_TIMERS:
         rows = _trade_rows(sweep)
+        # This table has no factors, so it needs no caveat about them.
         differences = []
-    for value_cells, (_, stale, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
-        if index in OF_READS and stale and stale.high:
-            rate = number(stale.median) if stale.median else f"up to {number(stale.high)}"
+    # Beside a metric of reads, warn of each value of the knob at which some answers were stale.
+    for value_cells, (_, stale_spread, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
+        if index in OF_READS and stale_spread and stale_spread.high:
+            rate = (
+                number(stale_spread.median)
+                if stale_spread.median
+                else f"up to {number(stale_spread.high)}"
+            )
             rows.append(((f" {value_cells.value}: {rate} stale answers/s", "warn"),))
     note, note_style = caveat(differences, sweep.machine)
     if note:
@@ -150,6 +169,7 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     if sweep.problem:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
+    # The plot goes above the table, in the remaining rows less one for its axis.
     if (height := size.inner_height - 1 - len(rows)) >= _PLOT_ROWS_MIN:
         spreads = [point.spread for point in curve]
         area = Size(inner, height)
@@ -179,53 +199,62 @@ def _state(sweep: Sweep) -> str:
 
 
 def _plot(spreads: Sequence[Spread | None], labels: Sequence[str], size: Size) -> list[Row]:
-    """Return `size.height` rows on a scale from 0, and one more for the labels."""
-    step = max(1, (size.width - _SCALE_CELLS - 1) // len(spreads))
-    points = [(index * step + step // 2, spread) for index, spread in enumerate(spreads) if spread]
-    axis = "".join(f"{clip(label, max(1, step - 1)):^{step | 1}}"[:step] for label in labels)
+    """Plot the knob's values at equal distances, in `size.height` rows and one more for their `labels`."""
+    slot_width = max(1, (size.width - _SCALE_CELLS - 1) // len(spreads))
+    points = [
+        (index * slot_width + slot_width // 2, spread)
+        for index, spread in enumerate(spreads)
+        if spread
+    ]
+    # `| 1` makes the width odd, so that a label is centred on its point's column.
+    axis = "".join(
+        f"{clip(label, max(1, slot_width - 1)):^{slot_width | 1}}"[:slot_width] for label in labels
+    )
     return _curve(points, axis, size.height)
 
 
 def _plot_by_throughput(
     spreads: Sequence[Spread | None], rates: Sequence[float | None], size: Size
 ) -> list[Row]:
-    """Place each point by the writes per second that were acknowledged."""
+    """Plot latency against throughput: each spread's x position is its rate of acknowledged writes, from `rates`."""
     width = max(2, size.width - _SCALE_CELLS - 2)
-    most = max(filter(None, rates), default=0)
+    rate_max = max(filter(None, rates), default=0)
     points = [
-        (round((width - 1) * rate / most), spread)
+        (round((width - 1) * rate / rate_max), spread)
         for spread, rate in zip(spreads, rates, strict=True)
         if spread and rate
     ]
-    return _curve(sorted(points), "0" + f"{number(most)} writes/s".rjust(width - 1), size.height)
+    return _curve(
+        sorted(points), "0" + f"{number(rate_max)} writes/s".rjust(width - 1), size.height
+    )
 
 
 def _curve(points: Sequence[tuple[int, Spread]], axis: str, height: int) -> list[Row]:
     """Plot `points` (column, spread) above `axis`: ● at the median, a whisker for the spread, dots in between."""
-    top = max((spread.high for _, spread in points), default=0)
-    signs: dict[tuple[int, int], Span] = {}
+    scale_max = max((spread.high for _, spread in points), default=0)
+    symbol_at: dict[tuple[int, int], Span] = {}
 
     def line_of(value: float) -> int:
         """Return the plot's line for a value, from 0 at the bottom."""
-        return round(value / (top or 1) * (height - 1))
+        return round(value / (scale_max or 1) * (height - 1))
 
     for (left, left_spread), (right, right_spread) in pairwise(points):
         for x in range(left + 1, right):
-            between = left_spread.median + (right_spread.median - left_spread.median) * (
+            interpolated = left_spread.median + (right_spread.median - left_spread.median) * (
                 x - left
             ) / (right - left)
-            signs[x, line_of(between)] = "·", "calm"
+            symbol_at[x, line_of(interpolated)] = "·", "calm"
     for x, spread in points:
         low, high = line_of(spread.low), line_of(spread.high)
-        signs |= {(x, line): ("│", "bar") for line in range(low, high + 1)}
-        signs |= {(x, low): ("┴", "bar"), (x, high): ("┬", "bar")}
-        signs[x, line_of(spread.median)] = "●", "strong"
-    scale = {0: "0", height - 1: number(top) if top else ""}
+        symbol_at |= {(x, line): ("│", "bar") for line in range(low, high + 1)}
+        symbol_at |= {(x, low): ("┴", "bar"), (x, high): ("┬", "bar")}
+        symbol_at[x, line_of(spread.median)] = "●", "strong"
+    scale_labels = {0: "0", height - 1: number(scale_max) if scale_max else ""}
     rows: list[Row] = [
         (
-            (f"{scale.get(line, ''):>{_SCALE_CELLS}}", "dim"),
-            ("┤" if line in scale else "│", "frame"),
-            *merged(signs.get((x, line), (" ", "text")) for x in range(len(axis))),
+            (f"{scale_labels.get(line, ''):>{_SCALE_CELLS}}", "dim"),
+            ("┤" if line in scale_labels else "│", "frame"),
+            *merged(symbol_at.get((x, line), (" ", "text")) for x in range(len(axis))),
         )
         for line in reversed(range(height))
     ]

@@ -1,5 +1,6 @@
 """The laboratory's panel about a write's time: the four parts, and the bottleneck.
 
+The parts of a write's latency are queue, fsync, network and CPU.
 Beside the chart, each part has a bar and a line that explains it. A narrow page has one bar for all of them, in a low
 panel of the full width.
 """
@@ -31,7 +32,7 @@ def is_traced(frame: ClusterFrame) -> bool:
 
 
 def time_rows(frame: ClusterFrame, width: int, measured: Measured | None = None) -> tuple[Row, ...]:
-    """Return the low panel; no rows if the nodes cannot be traced."""
+    """Return the panel in its low, full-width form; no rows if the nodes do not trace their writes."""
     return time_panel(frame, Size(width, LOW_ROWS), measured) if is_traced(frame) else ()
 
 
@@ -39,8 +40,8 @@ def time_panel(
     frame: ClusterFrame, size: Size, measured: Measured | None = None
 ) -> tuple[Row, ...]:
     """Return the panel in exactly `size`. A lesson's `measured` metrics replace the present ones."""
-    printed = measured.write_time if measured else None
-    if (time := printed or frame.write_time) is None:
+    from_lesson = measured.write_time if measured else None
+    if (time := from_lesson or frame.write_time) is None:
         return box([("A write's time", "title")], [((f" {UNKNOWN} {_why(frame)}", "dim"),)], *size)
     title: list[Span] = [
         ("A write's ", "title"),
@@ -53,16 +54,18 @@ def time_panel(
         if size.height >= TALL_MIN.height
         else [_all_parts(time, inner.width)]
     )
-    if frame.emulation and not printed:  # the page has a row that names the limit
+    if frame.emulation and not from_lesson:  # another row already names the hardware's limit
         return box(title, rows, *size)
+    # Replace the bottom border with one that names the bottleneck.
     *upper, _ = box(title, rows, *size)
-    edge = [("╰", "frame"), (" bottleneck: ", "dim"), (f"{time.verdict} ", "strong")]
-    line = ("─" * (size.width - width_of(edge) - 1), "frame")
-    return (*upper, (*fit([*edge, line], size.width - 1), ("╯", "frame")))
+    border_text = [("╰", "frame"), (" bottleneck: ", "dim"), (f"{time.verdict} ", "strong")]
+    border_rest = ("─" * (size.width - width_of(border_text) - 1), "frame")
+    return (*upper, (*fit([*border_text, border_rest], size.width - 1), ("╯", "frame")))
 
 
 def _why(frame: ClusterFrame) -> str:
     """Say why a write's time is not known."""
+    # Only writes of keys are traced, so a load of keys will soon give a result, and a load of records never.
     if frame.knobs and frame.knobs.load and not frame.knobs.writes_records:
         return "measuring …"
     has_writes = any(
@@ -74,14 +77,15 @@ def _why(frame: ClusterFrame) -> str:
 def _each_part(time: WriteTime, room: Size) -> list[Row]:
     """Return a row for each part of a write's time: "fsync  1.2 ms ━━━───  40 %"."""
     rows: list[Row] = []
-    whole = sum(time.parts.values()) or 1
+    total_ms = sum(time.parts.values()) or 1  # avoids a division by zero
     for (name, ms), meaning in zip(time.parts.items(), WRITE_PARTS.values(), strict=True):
         rows.append(
             (
                 (f" {name:<7}", "text"),
                 (f"{milliseconds(ms):>5} ms ", "strong"),
-                *meter(ms / whole, room.width - 24, "bar"),
-                (f"{100 * ms / whole:4.0f} %", "text"),
+                # The name, the time and the percentage take 24 cells with a margin.
+                *meter(ms / total_ms, room.width - 24, "bar"),
+                (f"{100 * ms / total_ms:4.0f} %", "text"),
             )
         )
         if room.height >= 2 * len(WRITE_PARTS):
@@ -91,16 +95,17 @@ def _each_part(time: WriteTime, room: Size) -> list[Row]:
 
 def _all_parts(time: WriteTime, width: int) -> Row:
     """Return one row for a write's time: a legend of its parts, and a stacked bar if there is room."""
-    cells = width - _LEGEND_CELLS - 1
-    has_bar = cells >= _BAR_CELLS_MIN
+    bar_width = width - _LEGEND_CELLS - 1
+    has_bar = bar_width >= _BAR_CELLS_MIN
     legend: list[Span] = []
     for (name, ms), (sign, style) in zip(time.parts.items(), _LOOKS, strict=True):
         legend += [(f" {sign} " if has_bar else " ", style), (f"{name} ", "text")]
         legend.append((milliseconds(ms), "strong"))
     if not has_bar:
         return tuple(legend)
-    sums = [0, *accumulate(time.parts.values())]
-    ends = [round(cells * done / (sums[-1] or 1)) for done in sums]
-    shares = zip(_LOOKS, ends, ends[1:], strict=False)
-    bar = ((sign * (end - start), style) for (sign, style), start, end in shares)
+    # Round the boundaries between the parts, not their lengths, so that the lengths add up to the whole bar.
+    running_ms = [0, *accumulate(time.parts.values())]
+    boundaries = [round(bar_width * done / (running_ms[-1] or 1)) for done in running_ms]
+    segments = zip(_LOOKS, boundaries, boundaries[1:], strict=False)
+    bar = ((sign * (end - start), style) for (sign, style), start, end in segments)
     return (*fit([*legend, (" ms", "dim")], _LEGEND_CELLS), *bar)

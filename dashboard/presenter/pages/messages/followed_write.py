@@ -1,6 +1,7 @@
 """A write from the dashboard on its way to the commit: which records carry it, and its progress in words.
 
 A record is a message, or a step within a node. A record of kind `GAP` stands for records that were dropped.
+The page folds routine records of one `family` into a single line; a record without a family is never folded.
 """
 
 from collections.abc import Sequence
@@ -41,11 +42,10 @@ class Write:
 
 
 def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageRecord]:
-    """Return the records that carry a write: its appends, and each node's first sync, reply and commit.
+    """Return the records that carry a write: its Appends, and each node's first sync, reply and commit that include it.
 
-    Their family is cleared, so that the page does not fold them. After a gap, a node's first
-    remaining record may not be its true first. So only a record that an earlier call has returned
-    (and that has no family) counts there.
+    Their family is cleared, so that the page shows each one. After a gap, a node's true first record may be missing.
+    Then only a record without a family counts, such as one that the caller has kept from an earlier call.
     """
     if not write.index:
         return []
@@ -59,12 +59,12 @@ def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageReco
         if kind == GAP and (record.sender or fields.get("family") == APPENDS):
             with_gap.add(record.sender)
         elif kind == "Append" and 0 < write.index - fields["prev_index"] <= fields["entries"]:
-            found[record.sequence] = record
+            found[record.sequence] = record  # its entries include the write's index
         elif kind in _STEPS and fields.get("ok", True):
             entries_after = fields.get("index", 0) - write.index
             if entries_after < 0:
                 continue
-            if kind == "sync":  # it says which entries it stores, so a gap does not matter
+            if kind == "sync":  # a sync names its range of entries, so a gap does not matter
                 is_first = entries_after < fields["entries"]
             else:
                 is_first = not record.family or with_gap.isdisjoint(("", record.sender))
@@ -76,7 +76,10 @@ def carriers(records: Sequence[MessageRecord], write: Write) -> list[MessageReco
 def with_write(
     records: Sequence[MessageRecord], write: Write, now_ms: int
 ) -> tuple[list[MessageRecord], frozenset[int]]:
-    """Add the client's request and answer, and unfold what carries the write. Also return their numbers."""
+    """Return `records` with the client's request and answer added, and the write's `carriers` unfolded, up to `now_ms`.
+
+    Also return the sequence numbers of all these records, so that the page can highlight them.
+    """
     added = carriers(records, write)
     leader = f"n{write.leader}" if write.leader else ""
     put = MessageRecord(sequence=_PUT, at_us=write.began_us, kind="Put", sender=CLIENT)
@@ -85,6 +88,7 @@ def with_write(
     else:
         added.append(replace(put, summary=f"put {write.text}"))
     if write.ended_us is not None and write.answer and leader:
+        # The answer is a copy of the request, in the opposite direction.
         reply = replace(added[-1], sender=leader, receiver=CLIENT, summary=write.answer)
         added.append(replace(reply, sequence=_ANSWER, at_us=write.ended_us, kind="PutReply"))
     added = [record for record in added if record.unix_ms <= now_ms]
@@ -92,7 +96,10 @@ def with_write(
 
 
 def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame) -> str:
-    """Say where the entry is stored, and when it was committed and answered, as of a frame."""
+    """Describe how far a write has come at the time of `frame`; empty if it had not begun.
+
+    For example: "put x=1: entry 7 of term 2 · stored on n1 +1 ms, n2 +2 ms · committed +2 ms · answered +3 ms".
+    """
     if frame.unix_ms < write.began_us // 1000:
         return ""
 
@@ -101,10 +108,10 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         return "" if at_us is None else f" +{duration((at_us - write.began_us) / 1000)}"
 
     has_ended = write.ended_us is not None and write.ended_us // 1000 <= frame.unix_ms
-    end = write.error or f"answered{after(write.ended_us)}"
+    outcome = write.error or f"answered{after(write.ended_us)}"
     if not write.index:
         waiting = "in no leader's log yet (a client's first write opens a session before it)"
-        return f"put {write.text}: {end if has_ended else waiting}"
+        return f"put {write.text}: {outcome if has_ended else waiting}"
     carrying = carriers(records, write)
     times = {(record.kind, record.sender): record.at_us for record in carrying}
     states = {
@@ -112,18 +119,21 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         for node_frame in frame.nodes
         if (state := node_frame.group(write.group))
     }
-    having = {name: state for name, state in states.items() if _has(state, write)}
-    names = {name for name, state in having.items() if state.durable >= write.index}
-    names |= _proven_copies(carrying, write) - states.keys()  # a node that is down has no status
-    brief = len(names) > TIMES_MAX
+    with_entry = {name: state for name, state in states.items() if _has(state, write)}
+    stored_on = {name for name, state in with_entry.items() if state.durable >= write.index}
+    stored_on |= (
+        _proven_copies(carrying, write) - states.keys()
+    )  # a node that is down has no status
+    omits_times = len(stored_on) > TIMES_MAX
     stored = [
-        name + after(None if brief else times.get(("sync", name)))
-        for name in sorted(names, key=lambda name: (len(name), name))
+        name + after(None if omits_times else times.get(("sync", name)))
+        for name in sorted(stored_on, key=lambda name: (len(name), name))
     ]
     steps = [f"entry {write.index:,} of term {write.term}"]
     steps.append(f"stored on {', '.join(stored)}" if stored else "not stored")
-    is_committed = any(state.commit >= write.index for state in having.values())
+    is_committed = any(state.commit >= write.index for state in with_entry.values())
     if is_committed or (has_ended and write.answer):
+        # The commit precedes the answer, so a later commit record does not tell when the entry was committed.
         latest_us = write.ended_us if write.answer and write.ended_us else inf
         commits = (
             at_us for (kind, _), at_us in times.items() if kind == "commit" and at_us <= latest_us
@@ -133,12 +143,15 @@ def progress(records: Sequence[MessageRecord], write: Write, frame: ClusterFrame
         steps.append("another entry was committed in its place")
     else:
         steps.append(f"not committed (needs {frame.quorum(write.group)})")
-    steps.append(end if has_ended else "not answered")
+    steps.append(outcome if has_ended else "not answered")
     return f"put {write.text}: {' · '.join(steps)}"
 
 
 def _proven_copies(carrying: Sequence[MessageRecord], write: Write) -> set[str]:
-    """Name the nodes that the records prove to have the entry: its leader by a sync, a follower by a reply."""
+    """Return the nodes that have stored the entry according to its `carriers`.
+
+    The leader counts if it has synced. A follower counts if it has acknowledged the entry in the entry's term.
+    """
     return {
         record.sender
         for record in carrying
@@ -148,7 +161,11 @@ def _proven_copies(carrying: Sequence[MessageRecord], write: Write) -> set[str]:
 
 
 def _has(state: GroupSnapshot, write: Write) -> bool:
-    """Tell whether a node's log has the entry. One that is older than the known terms counts."""
+    """Tell whether a node's log has the write's entry: one with the same index and term.
+
+    A status has only the terms of the newest entries. An entry that is older than those is assumed to match.
+    """
+    # `state.log` alternates the first index and the term of each run of entries with one term.
     runs = zip(state.log[::2], state.log[1::2], strict=True)
     terms = [term for first, term in runs if first <= write.index]
     return state.last >= write.index and (not terms or terms[-1] == write.term)

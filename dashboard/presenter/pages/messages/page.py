@@ -1,6 +1,8 @@
 """The page of messages: the nodes above a sequence diagram, and below it the selected line's fields.
 
 Each participant has a vertical track, `pitch` cells wide. A line is one message, or several equal ones.
+A record is a message, or a step within a node; one of kind `GAP` stands for dropped records. A held message waits
+until the user releases it.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -69,30 +71,37 @@ def names_in(records: Iterable[MessageRecord]) -> tuple[str, ...]:
 def matching(
     records: Sequence[MessageRecord], words: str, names: Sequence[str], group: int
 ) -> tuple[list[MessageRecord], str]:
-    """Apply a filter such as "n1 vote -heartbeat". Also return a hint if a word matches nothing."""
-    wanted = words.replace(",", " ").split()
-    nodes = [word for word in wanted if word in names]
-    kinds = [word for word in wanted if word not in names and not word.startswith("-")]
+    """Return the records of `group` that pass a filter, and a hint if a word of the filter matches nothing.
+
+    In a filter such as "n1 vote -heartbeat", a word is one of the participants' `names` or else a kind of record. A
+    leading "-" excludes its matches.
+    """
+    terms = words.replace(",", " ").split()
+    nodes = [word for word in terms if word in names]
+    kinds = [word for word in terms if word not in names and not word.startswith("-")]
     found = filtered(records, nodes, kinds, group)
-    excluded = [word.removeprefix("-") for word in wanted if word.startswith("-")]
+    excluded = [word.removeprefix("-") for word in terms if word.startswith("-")]
     for word in excluded:
         hidden = filtered(found, [word]) if word in names else filtered(found, (), [word])
-        gone = {record.sequence for record in hidden if record.kind != GAP}
-        found = [record for record in found if record.sequence not in gone]
+        hidden_sequences = {record.sequence for record in hidden if record.kind != GAP}
+        found = [record for record in found if record.sequence not in hidden_sequences]
+    # One record of each kind is enough to find the words that match nothing.
     example_by_kind = {(record.kind, record.family): record for record in records}
-    samples = [record for record in example_by_kind.values() if record.kind != GAP]
-    bare = (word.removeprefix("-") for word in wanted)
-    absent = [word for word in bare if word not in names and not filtered(samples, (), [word])]
-    if not absent:
+    examples = [record for record in example_by_kind.values() if record.kind != GAP]
+    unsigned_terms = (word.removeprefix("-") for word in terms)
+    unmatched = [
+        word for word in unsigned_terms if word not in names and not filtered(examples, (), [word])
+    ]
+    if not unmatched:
         return found, ""
-    known = " ".join(sorted({record.kind for record in samples})) or "none"
-    return found, f"No {' or '.join(absent)} so far. Kinds: {known}"
+    known_kinds = " ".join(sorted({record.kind for record in examples})) or "none"
+    return found, f"No {' or '.join(unmatched)} so far. Kinds: {known_kinds}"
 
 
 def event_records(
     events: Iterable[Event], start_ms: int, names: NodeNames = NUMBERED
 ) -> list[MessageRecord]:
-    """Return faults, starts and marks as records, because they explain why messages begin or end."""
+    """Return the faults, starts and user's marks from `start_ms` on as records. They explain why messages begin or end."""
     return [
         _record_of(event, names)
         for event in events
@@ -101,7 +110,7 @@ def event_records(
 
 
 def _record_of(event: Event, names: NodeNames) -> MessageRecord:
-    """Put an event on its node's track if its text is about that node, and else on none in particular."""
+    """Convert an event to a record. If its text begins with its node's name, that node is the sender; otherwise none is."""
     name = (
         names(event.node) if event.node and event.text.startswith(f"{names(event.node)} ") else ""
     )
@@ -127,11 +136,12 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
     node_frames = listed(picture.frame) if picture.frame else ()
     nodes = [picture.names(node_frame.node) for node_frame in node_frames]
     lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
+    # The left margin has the most precise time that leaves room for the labels, or else only the cursor.
     margin_width = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
     label_width = inner - margin_width - lanes.width - 1
     lines = traffic.lines
     chosen = view.messages.chosen
-    place = None if chosen is None else place_of(lines, chosen)
+    selected_line = None if chosen is None else place_of(lines, chosen)
 
     def rows_of(index: int) -> list[Row]:
         """Draw a line of the diagram, with the cursor and its time in the margin of its first row."""
@@ -141,12 +151,13 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
         )
         time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if margin_width > 1 else ""
         if margin_width < MARGINS[0][0]:
-            time = time[:-2]  # tenths of a second
-        margins = [("▸" if index == place else " ") + time, "", "", ""]
+            time = time[:-2]  # the narrow margin shows tenths of a second, not ms
+        margins = [("▸" if index == selected_line else " ") + time, "", "", ""]
         rows = line_rows(line, lanes, label_width, marked=is_marked)
         return [
             highlighted(
-                ((margin[:margin_width].ljust(margin_width), "dim"), *row), when=index == place
+                ((margin[:margin_width].ljust(margin_width), "dim"), *row),
+                when=index == selected_line,
             )
             for margin, row in zip(margins, rows, strict=False)
         ]
@@ -157,22 +168,22 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
         for row, (note, style) in zip(_heads(picture, view, lanes), notes, strict=True)
     ]
     if room <= 2 * HEAD_ROWS:
-        head = head[:1]
-    below = [(traffic.unmatched if _own_filter(view) else "", "warn"), (traffic.write, "mark")]
-    if place is not None:
-        below.insert(0, (_details(lines[place], picture.epoch_ms), "strong"))
-    foot = _foot(below, inner, (room - len(head)) // 2)
+        head = head[:1]  # a low page shows only the names
+    foot_texts = [(traffic.unmatched if _own_filter(view) else "", "warn"), (traffic.write, "mark")]
+    if selected_line is not None:
+        foot_texts.insert(0, (_details(lines[selected_line], picture.epoch_ms), "strong"))
+    foot = _foot(foot_texts, inner, (room - len(head)) // 2)
     room -= len(head) + len(foot)
-    body, first, last = _lines_around(place, len(lines), room, rows_of)
+    body, first, end = _lines_around(selected_line, len(lines), room, rows_of)
     if not lines:
         body = [((f" {_nothing(view)}", "dim"),)]
-    body = [*body, *[()] * room][: max(0, room)]
+    body = [*body, *[()] * room][: max(0, room)]  # pad or cut to the room
     title: list[Span] = [("Messages", "title")]
     if _own_filter(view):
         title.append((f" / {view.messages.only}", "warn"))
     more = [
         f"{number:,} {where}"
-        for number, where in ((first, "above"), (len(lines) - last, "below"))
+        for number, where in ((first, "above"), (len(lines) - end, "below"))
         if number
     ]
     return box(title, [*head, *body, *foot], *size, " · ".join(more))
@@ -183,7 +194,7 @@ def _lines_around(
 ) -> tuple[list[Row], int, int]:
     """Fill `room` rows with the lines around the selected one, or else with the newest of `count` lines.
 
-    Also return the index of the first line shown, and the index after the last.
+    `rows_of` draws a line by its index. Return the rows, the index of the first line shown, and the index after the last.
     """
     first = end = count if selected is None else selected
     body: list[Row] = []
@@ -194,7 +205,8 @@ def _lines_around(
             end += 1
         while first > 0 and len(body) < room:
             rows = rows_of(first - 1)
-            if body and len(body) + len(rows) > room:  # the end of a label alone would mislead
+            # If a line fits only in part, leave blank rows, because the end of its label alone would mislead.
+            if body and len(body) + len(rows) > room:
                 body = [*[()] * (room - len(body)), *body]
             else:
                 body = rows + body
@@ -203,14 +215,14 @@ def _lines_around(
 
 
 def place_of(lines: Sequence[Line], sequence: int) -> int | None:
-    """Return the number of the line that has a record."""
+    """Return the index of the line that contains the record with this sequence number; None if no line does."""
     return next(
         (index for index in reversed(range(len(lines))) if lines[index].has(sequence)), None
     )
 
 
 def _own_filter(view: View) -> str:
-    """Return the user's filter. That of a slide is not shown, because it could give an answer away."""
+    """Return the filter if the user typed it; empty if a lesson's slide set it, because that could give an answer away."""
     only = view.messages.only
     return "" if view.slide is not None and view.slide.only == only else only
 
@@ -227,14 +239,15 @@ def _nothing(view: View) -> str:
 
 
 def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
-    """Return the three lines beside the heads of the tracks."""
+    """Return the three lines beside the tracks' heads: notices of a hold and a load, then as much legend as fits."""
     notes: list[Span] = []
     frame = picture.frame
     if is_held(frame):
         hidden = traffic.held - sum(line.records[0].fate == "held" for line in traffic.lines)
-        rest = f", {hidden:,} filtered out" if hidden else ""
+        hidden_note = f", {hidden:,} filtered out" if hidden else ""
+        # A hold stops the election timers only of nodes whose timers raftdeck controls.
         timers = "stand" if frame is None or frame.kind.exposes_timers else "run"
-        notes.append((f"‖ HOLD: timers {timers}, {traffic.held:,} held{rest}", "frozen"))
+        notes.append((f"‖ HOLD: timers {timers}, {traffic.held:,} held{hidden_note}", "frozen"))
     if frame and frame.knobs and frame.knobs.load:
         rate = f"{frame.knobs.rate:,.10g} writes/s" if frame.knobs.rate else "full speed"
         notes.append((f"load: {rate}, {frame.load.acked if frame.load else 0:,} answered", "warn"))
@@ -242,6 +255,7 @@ def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
         notes.append((traffic.load, "warn"))
     legend = ["─> arrived  ┄> under way  ‖ held  ╳ lost", "← role, term, and election timer", ""]
     if frame is not None and frame.kind.names_messages:
+        # A user's program shows no election timer. Tell how to hide the messages of its clients and of the wal service.
         legend[1:] = "← role and term" if has_roles(frame) else "", GUEST_FILTER
     return [*notes, *((words, "dim") for words in legend)][:HEAD_ROWS]
 
@@ -265,7 +279,11 @@ def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
 def _node_head(
     name: str, node_frame: NodeFrame, standing: Standing, view: View, pitch: int
 ) -> list[Span]:
-    """Return a node's name, role and timer. A narrow track has two digits below each other, and then the role."""
+    """Return the three rows above a node's track: its name, its role and term, and its election timer.
+
+    A track that is too narrow for a name has the two digits of the node's number in two rows, and the role in the
+    third.
+    """
     sign, _, style = standing
     name = one_cell(name.removeprefix("n") if pitch < 4 else name)
     name_style = f"{style} selected" if node_frame.node == view.selected else style
@@ -273,8 +291,8 @@ def _node_head(
         digits = name.rjust(2)
         return [(digits[-2], name_style), (digits[-1], name_style), (sign, style)]
     state = node_frame.group(view.group)
-    with_term = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
-    role = next((text for text in with_term if len(text) < pitch), sign)
+    role_texts = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
+    role = next((text for text in role_texts if len(text) < pitch), sign)
     timer = _timer(node_frame, view.group, pitch - 1)
     return [(_cut_name(name, pitch), name_style), (role, style), (timer, "bar")]
 
@@ -299,11 +317,11 @@ def _centred(span: Span, pitch: int) -> Row:
 
 
 def _timer(node_frame: NodeFrame, group: int, cells: int) -> str:
-    """Return the time until a node starts an election, as a bar. A full one is the longest timeout."""
+    """Return the time until a node starts an election, as a bar. All `cells` stand for the longest timeout."""
     if (share := node_frame.timer_share(group)) is None:
         return ""
-    whole, rest = divmod(max(1, round(share * cells * 8)), 8)
-    return ("█" * whole + _EIGHTHS[rest].strip()).ljust(cells)
+    full_cells, eighths = divmod(max(1, round(share * cells * 8)), 8)
+    return ("█" * full_cells + _EIGHTHS[eighths].strip()).ljust(cells)
 
 
 def _details(line: Line, epoch_ms: int) -> str:
@@ -320,17 +338,18 @@ def _details(line: Line, epoch_ms: int) -> str:
         took = f"{took_ms:.2f} ms" if took_ms < 10 else duration(took_ms)
         words.append(f"arrived after {took}")
     if first.fate == "held":
-        words.append(f"held as {first.id}")
+        words.append(f"held as {first.id}")  # commands name a held message by this id
     elif first.fate_text:
         words.append(first.fate_text)
     return f"{first.kind}: {' · '.join(words)}"
 
 
 def _foot(texts: Sequence[Span], width: int, height: int) -> list[Row]:
-    """Return a rule and the texts below it, in at most `height` rows."""
+    """Return the page's footer: a horizontal line and the wrapped `texts` below it, in at most `height` rows."""
     texts = [(printable(text), style) for text, style in texts if text]
     rows: list[Row] = []
     for number, (text, style) in enumerate(texts):
+        # Reserve one row for the horizontal line, and one for each text that follows.
         rows_max = max(1, height - 1 - len(rows) - (len(texts) - number - 1))
         lines = [plain(row) for row in wrapped([(text, style)], max(8, width - 2))]
         if len(lines) > rows_max:

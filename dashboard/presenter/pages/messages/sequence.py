@@ -7,7 +7,9 @@ Equal messages that one participant sends to several others, or gets from severa
 so do equal steps within several nodes. So an election among eleven nodes fits on a small screen.
 Nothing here knows Raft, except the signs of a few kinds.
 
-A record's fate is its delivery state: under way, held, delivered, dropped, lost or unknown.
+A record is a message, or (without a receiver) a step within a node. Its fate is its delivery state: under way, held,
+delivered, dropped, lost or unknown. A run of routine records of one `family`, such as heartbeats, is folded into one
+line. `opened` has the sequence numbers of the records that the user has expanded. A lane is a participant's track.
 """
 
 import re
@@ -58,34 +60,35 @@ class Lanes(NamedTuple):
         return len(self.names) * self.pitch
 
     def x(self, name: str) -> int:
-        """Return the column of a participant's lifeline."""
+        """Return the column of a participant's lifeline. A participant without its own track uses the last one, `OTHERS`."""
         index = self.names.index(name) if name in self.names else len(self.names) - 1
         return index * self.pitch + (self.pitch - 1) // 2
 
 
 def lanes_for(names: Sequence[str], width: int) -> Lanes:
     """Return the tracks for a page of `width` cells. The labels keep at least half of it."""
-    most = max(2, width // 2)
-    if len(names) > most:
-        names = (*names[: most - 1], OTHERS)
+    tracks_width_max = max(2, width // 2)
+    if len(names) > tracks_width_max:
+        names = (*names[: tracks_width_max - 1], OTHERS)
     count = max(1, len(names))
     is_narrow = width < 110
     pitch_max = width // (14 if is_narrow else 12)  # at 80 columns, an Append then fits one row
-    pitch_min = min(3 if is_narrow else 4, most // count)
+    pitch_min = min(3 if is_narrow else 4, tracks_width_max // count)
+    # Aim at a third of the page for all tracks together, within the limits for one track.
     pitch = max(pitch_min, min(pitch_max, width // 3 // count))
     return Lanes(tuple(names), pitch)
 
 
 def lines_of(records: Iterable[MessageRecord], opened: Collection[int] = ()) -> list[Line]:
-    """Return the lines for records in the order of time. Held and `opened` records get a line each."""
+    """Group records, which are in the order of time, into lines. Held and `opened` records get a line each."""
     lines: list[Line] = []
     unfolded = (
         replace(record, family="") if record.sequence in opened else record for record in records
     )
     for row in fold(unfolded):
         record = row.first
-        is_single = row.folded or record.fate == "held" or record.sequence in opened
-        index = None if is_single else _line_to_join(lines, record, opened)
+        needs_own_line = row.folded or record.fate == "held" or record.sequence in opened
+        index = None if needs_own_line else _line_to_join(lines, record, opened)
         if index is None:
             lines.append(Line(row.records, row.folded))
         else:
@@ -96,7 +99,11 @@ def lines_of(records: Iterable[MessageRecord], opened: Collection[int] = ()) -> 
 def _line_to_join(
     lines: Sequence[Line], record: MessageRecord, opened: Collection[int]
 ) -> int | None:
-    """Return the line of equal records. A record never moves above what may have caused it."""
+    """Return the index of a recent line of equal records that `record` can join; None if it needs a new line.
+
+    The search goes back from the newest line. It stops at a line that may have caused the record, so that no effect
+    is drawn above its cause.
+    """
     for index in range(len(lines) - 1, max(-1, len(lines) - 1 - JOIN_LINES_MAX), -1):
         line = lines[index]
         first = line.records[0]
@@ -108,6 +115,7 @@ def _line_to_join(
             return index
         if first.kind == record.kind and first.sender == record.sender and first.receiver:
             continue  # another part of the same broadcast
+        # A line may be the cause if it involves the record's sender, or is an event without a sender, such as a fault.
         if any(
             record.sender in (other.sender, other.receiver) or not other.sender
             for other in line.records
@@ -135,21 +143,26 @@ def _joins(line: Line, record: MessageRecord) -> bool:
     if content(line.records[0]) != content(record):
         return False
     records = (*line.records, record)
-    senders = len({message.sender for message in records})
-    receivers = len({message.receiver for message in records})
-    return (senders, receivers) in ((1, len(records)), (len(records), 1))
+    sender_count = len({message.sender for message in records})
+    receiver_count = len({message.receiver for message in records})
+    # Either one sender and all different receivers, or all different senders and one receiver.
+    return (sender_count, receiver_count) in ((1, len(records)), (len(records), 1))
 
 
 def line_rows(line: Line, lanes: Lanes, label_width: int, *, marked: bool = False) -> list[Row]:
-    """Return a line's arrows and label. A long label continues on further rows."""
+    """Draw a line: its arrows over the lifelines, and its label at the right. `marked` highlights it.
+
+    A long label continues on further rows, which have only the lifelines.
+    """
     style = "mark" if marked else _style(line)
     width = max(8, label_width)
-    words = [plain(row) for row in wrapped([(printable(label(line)), style)], width, indent=2)]
-    if len(words) > LABEL_ROWS_MAX:
-        words[LABEL_ROWS_MAX - 1 :] = [clip(" ".join(words[LABEL_ROWS_MAX - 1 :]), width)]
-    drawn = [_cells(lanes, _marks(line, lanes, style)), *[_cells(lanes, {})] * len(words)]
+    label_rows = [plain(row) for row in wrapped([(printable(label(line)), style)], width, indent=2)]
+    if len(label_rows) > LABEL_ROWS_MAX:
+        label_rows[LABEL_ROWS_MAX - 1 :] = [clip(" ".join(label_rows[LABEL_ROWS_MAX - 1 :]), width)]
+    track_rows = [_cells(lanes, _marks(line, lanes, style)), *[_cells(lanes, {})] * len(label_rows)]
     return [
-        (*cells, (f" {text}", style)) for cells, text in zip(drawn, words or [""], strict=False)
+        (*cells, (f" {text}", style))
+        for cells, text in zip(track_rows, label_rows or [""], strict=False)
     ]
 
 
@@ -160,26 +173,31 @@ def label(line: Line) -> str:
         return MessageRow(line.records).summary
     if not first.receiver:
         names = _names(record.sender for record in line.records)
+        # A step within nodes. The names of all nodes on the line take the place of the sender: "n1,n2: each …".
         return replace(first, sender=names if len(line.records) == 1 else f"{names}: each").text
-    ends = (
+    senders_and_receivers = (
         _names(record.sender for record in line.records),
         _names(record.receiver for record in line.records),
     )
     sign = {True: "✓", False: "✖", None: ""}[first.accepted]
+    # A fate has a count only if it applies to some of the messages: "[lost]", but "[2 lost]".
     fates = [
         f"[{fate}]" if count == len(line.records) else f"[{count} {fate}]"
         for fate, count in Counter(map(_fate, line.records)).items()
         if fate
     ]
-    return " ".join(filter(None, ("→".join(ends), sign, first.kind, first.words, *fates)))
+    return " ".join(
+        filter(None, ("→".join(senders_and_receivers), sign, first.kind, first.words, *fates))
+    )
 
 
 def _fate(record: MessageRecord) -> str:
-    """Return what the arrow does not show. It shows that a message is held or under way."""
+    """Return a record's fate for its label, such as "lost" or "delayed"; empty if the arrow already shows it."""
     if record.fate == "lost":
         return "lost"  # the reason would fill a second row for each message to a dead node
     if record.failed or record.fate == "unknown":
         return record.fate_text
+    # The arrow shows "held" and "under way", so leave out the fate, and the fault that holds the message.
     return replace(record, fate="", fault="" if record.fate == "held" else record.fault).fate_text
 
 
@@ -203,11 +221,16 @@ def _style(line: Line) -> str:
         return "dim"
     if not first.receiver:
         return _sign(first)[1]
+    # A reply that grants or accepts is "good", and one that refuses is "cut", the colour of failures.
     return {True: "good", False: "cut", None: "text"}[first.accepted]
 
 
 def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
-    """Return what a line draws over the lifelines, by column."""
+    """Return the symbols that a line draws over the lifelines, by column.
+
+    A folded line is a dotted stretch between its participants, a step or event is a symbol, and a message is an
+    arrow.
+    """
     first = line.records[0]
     if line.folded:
         ends = {
@@ -216,12 +239,12 @@ def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
             for name in (record.sender, record.receiver)
             if name
         }
-        run = dict.fromkeys(range(min(ends), max(ends)), ("·", style))
-        return run | dict.fromkeys(ends, ("╳" if first.failed else "•", style))
+        dots = dict.fromkeys(range(min(ends), max(ends)), ("·", style))
+        return dots | dict.fromkeys(ends, ("╳" if first.failed else "•", style))
     if not first.receiver:
         sign, sign_style = _sign(first)
         named = {record.sender for record in line.records}
-        if not first.sender:  # it concerns those that it names, or all
+        if not first.sender:  # an event: mark the nodes that its text names, or else all
             named = set(re.split(r"\W+", first.summary)) & set(lanes.names) or set(lanes.names)
         return dict.fromkeys(map(lanes.x, named), (sign, style if style == "mark" else sign_style))
     shafts: dict[int, Span] = {}
@@ -233,6 +256,7 @@ def _marks(line: Line, lanes: Lanes, style: str) -> dict[int, Span]:
         shaft = "┄" if record.fate in _PENDING else "─"
         shafts |= dict.fromkeys(range(start, end, step), (shaft, style))
         if lanes.pitch > 2 and start != end:
+            # With room, the arrow ends one cell before the receiver's lifeline, which stays visible.
             tips[end] = ("│", "frame")
             end -= step
         tips[end] = _tip(record, step, style)
@@ -255,6 +279,7 @@ def _cells(lanes: Lanes, marks: Mapping[int, Span]) -> Row:
     spans: list[Span] = []
     for x in range(lanes.width):
         sign, style = marks.get(x) or lifelines.get(x) or (" ", "frame")
+        # Join neighbouring cells of one style into one span.
         if spans and spans[-1][1] == style:
             sign = spans.pop()[0] + sign
         spans.append((sign, style))

@@ -25,26 +25,32 @@ LATENCY_TITLES: Final = ("≤.25", ".5", "1", "2", "4", "8", "16", "32", ">")
 
 
 def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
-    """Return each node's histograms, and words for the time that they cover."""
+    """Return each node's histograms of its recent fsyncs, and their period in words, such as "last 5 s".
+
+    Nodes report totals, so this subtracts those of an earlier sample. If no node has synced since, it returns the
+    totals.
+    """
     totals = (
         {histograms.node: histograms for histograms in syncs_of(picture.frame)}
         if picture.frame
         else {}
     )
+    # The history keeps histograms only once a second, so look back half a second more.
     past = picture.history.between(picture.now_ms - HISTOGRAM_MS - STEP_MS // 2, picture.now_ms)
-    first = next((sample for sample in past if sample.syncs), None)
+    baseline = next((sample for sample in past if sample.syncs), None)
     recent = dict(totals)
-    if first:
-        for old in first.syncs:
+    if baseline:
+        for old in baseline.syncs:
+            # A restart resets the totals, so a restarted node keeps its new ones as they are.
             if (new := totals.get(old.node)) and new.starts == old.starts:
                 entries = _grown(old.entries, new.entries)
                 latency_us = _grown(old.latency_us, new.latency_us)
                 recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
-    if first is None or not any(
+    if baseline is None or not any(
         any(histograms.entries) or any(histograms.latency_us) for histograms in recent.values()
     ):
         return totals, "since start"
-    return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"
+    return recent, f"last {max(1, round((picture.now_ms - baseline.unix_ms) / 1000))} s"
 
 
 def _grown(old: tuple[int, ...], new: tuple[int, ...]) -> tuple[int, ...]:
@@ -60,6 +66,7 @@ def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if size.width < 60:
         charts = [entries_chart]
     widths = [size.width // len(charts)] * len(charts)
+    # The last chart gets the cells that the division leaves over.
     widths[-1] += size.width - sum(widths)
     drawn = [
         draw(picture, view, Size(width, size.height))
@@ -76,27 +83,32 @@ def commit_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     end = picture.now_ms - picture.now_ms % STEP_MS
     moments = [end - (cells - 1 - cell) * STEP_MS for cell in range(cells)]
     values = [picture.history.commit_rate(view.group, moment) for moment in moments]
-    top = nice_ceiling(max((value for value in values if value is not None), default=0))
+    scale_max = nice_ceiling(max((value for value in values if value is not None), default=0))
     title: list[Span] = [("Commits per second", "title")]
     bar_height = max(1, height - 1)
-    if bar_height > 6 and bar_height % 2:  # an odd number of lines gives no round numbers
+    if (
+        bar_height > 6 and bar_height % 2
+    ):  # an odd height rarely divides into ticks with round labels
         bar_height -= 1
     tick_count = next(ticks for ticks in (5, 4, 2, 1) if bar_height % ticks == 0)
     lines_per_tick = bar_height // tick_count
     rows: list[Row] = []
     for line in range(bar_height, 0, -1):
-        mark = scaled(top * line / bar_height, width=5) if line % lines_per_tick == 0 else ""
-        text = "".join(column(value, top, bar_height, line) for value in values)
-        rows.append(fit([(mark.rjust(5), "dim"), ("┤", "dim"), (text, "bar")], inner))
+        tick_label = (
+            scaled(scale_max * line / bar_height, width=5) if line % lines_per_tick == 0 else ""
+        )
+        text = "".join(column(value, scale_max, bar_height, line) for value in values)
+        rows.append(fit([(tick_label.rjust(5), "dim"), ("┤", "dim"), (text, "bar")], inner))
     if height > 1:
         rows.append(fit([("      ", "dim"), (_marks(picture, moments), "event")], inner))
     return box(title, rows, size.width, size.height, f"{cells} s")
 
 
 def _marks(picture: Picture, moments: list[int]) -> str:
-    """Mark the events below the second in which they happened."""
+    """Return the row below the chart, with each event's symbol at its second. A fault hides other events."""
     signs = [" "] * len(moments)
     for event in picture.events:
+        # A cell covers the second that ends at its moment, so an event belongs to the next moment.
         index = (event.unix_ms - moments[0]) // STEP_MS + 1
         if 0 <= index < len(signs) and (event.kind in FAULTS or signs[index] == " "):
             signs[index] = event_sign(event.kind)[0]
@@ -104,7 +116,7 @@ def _marks(picture: Picture, moments: list[int]) -> str:
 
 
 def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Draw the number of entries per fsync of one node, which shows group commit."""
+    """Draw a histogram of one node's entries per fsync, which shows how well group commit batches the writes."""
     frame = picture.frame
     inner = size.inner_width
     height = size.inner_height
@@ -113,20 +125,21 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     snapshot = None if frame is None or node is None else frame.node(node).snapshot
     name = "" if node is None else picture.names(node)
     if snapshot is None or not any(snapshot.wal.sync_entries):
-        who = "no node reports a" if node is None else f"{name} reports no"
-        words = f"{who} histogram"
+        subject = "no node reports a" if node is None else f"{name} reports no"
+        words = f"{subject} histogram"
         if frame is not None and frame.kind.logs_on_demand and snapshot is not None:
             words = f"{name} has sent no sync to wal"
         rows = [fit([(f" {UNKNOWN} {words}", "dim")], inner)]
         return box(title, rows, size.width, size.height)
-    syncs, window = _recent_syncs(picture)
-    if snapshot.dlog and snapshot.dlog.fsyncs:  # the log of the records has no such histogram
+    syncs, period = _recent_syncs(picture)
+    # The histogram leaves out the fsyncs of the distributed log. If there are any, the title says so.
+    if snapshot.dlog and snapshot.dlog.fsyncs:
         title = [("Raft entries/fsync", "title")]
-    title.append((f" of {name} {window}", "dim"))
+    title.append((f" of {name} {period}", "dim"))
     buckets = syncs[snapshot.node].entries
     bands = _bands(buckets, height) if any(buckets) else []
     total = sum(number for _, number in bands)
-    room = max(1, inner - _BAND_LABEL_CELLS - 1 - _PERCENT_CELLS)
+    bar_width = max(1, inner - _BAND_LABEL_CELLS - 1 - _PERCENT_CELLS)
     rows = []
     for label, number in bands:
         share = number / total
@@ -135,7 +148,7 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
                 [
                     (label.rjust(_BAND_LABEL_CELLS), "dim"),
                     (" ", "text"),
-                    (bar(share, room).ljust(room), "bar"),
+                    (bar(share, bar_width).ljust(bar_width), "bar"),
                     (f"{share:7.1%}", "text"),
                 ],
                 inner,
@@ -178,22 +191,23 @@ def _short(value: int) -> str:
 
 
 def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Draw the duration of each node's writes and syncs: a row per node, a column per power of two."""
+    """Draw a histogram of each node's fsync latency: a row per node, and a column per power of two."""
     frame = picture.frame
     inner = size.inner_width
-    syncs, window = _recent_syncs(picture)
-    title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
+    syncs, period = _recent_syncs(picture)
+    title: list[Span] = [("Fsync latency", "title"), (f" ms, {period}", "dim")]
     if frame is None:
         return box(title, [], size.width, size.height)
     cell_width = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
     head = "     " + "".join(title.rjust(cell_width) for title in LATENCY_TITLES)
     rows = [fit([(head, "dim")], inner)]
-    room = size.inner_height - 1
-    shown = nodes_shown(frame, view, room)
+    node_rows = size.inner_height - 1
+    shown = nodes_shown(frame, view, node_rows)
+    # Not all nodes fit, so the title names the range that is shown.
     if len(shown) < len(frame.nodes):
         title = [
             *title[:1],
-            (f" ms, {window} {frame.names(shown[0].node)}-{frame.names(shown[-1].node)}", "dim"),
+            (f" ms, {period} {frame.names(shown[0].node)}-{frame.names(shown[-1].node)}", "dim"),
         ]
     for node_frame in shown:
         buckets = syncs[node_frame.node].latency_us if node_frame.node in syncs else ()
@@ -206,23 +220,27 @@ def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _heat(buckets: tuple[int, ...], cell_width: int) -> list[Span]:
-    """Draw a histogram of latencies as one block per column of `LATENCY_TITLES`. Those above 8 ms warn."""
+    """Draw a histogram of latencies as one block per column of `LATENCY_TITLES`, with a height for its count.
+
+    Bucket n counts the latencies below 2^n µs. The columns above 8 ms have the warning colour.
+    """
     if not any(buckets):
         return [(UNKNOWN.rjust(cell_width), "dim")] * len(LATENCY_TITLES)
-    sums = [0] * len(LATENCY_TITLES)
-    for place, number in enumerate(buckets):
-        top_us = 1 << place
+    band_counts = [0] * len(LATENCY_TITLES)
+    for bucket, number in enumerate(buckets):
+        top_us = 1 << bucket
         band = next(
-            (index for index, limit in enumerate(LATENCY_TOPS_US) if top_us <= limit), len(sums) - 1
+            (index for index, limit in enumerate(LATENCY_TOPS_US) if top_us <= limit),
+            len(band_counts) - 1,
         )
-        sums[band] += number
-    most = max(sums)
+        band_counts[band] += number
+    count_max = max(band_counts)
     spans: list[Span] = []
-    for band, number in enumerate(sums):
+    for band, number in enumerate(band_counts):
         if not number:
             spans.append(("·".rjust(cell_width), "dim"))
             continue
-        sign = BLOCKS[max(0, round(number / most * len(BLOCKS)) - 1)]
+        sign = BLOCKS[max(0, round(number / count_max * len(BLOCKS)) - 1)]
         is_slow = band > LATENCY_TITLES.index("8")
         spans.append((sign.rjust(cell_width), "warn" if is_slow else "bar"))
     return spans
