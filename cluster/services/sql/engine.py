@@ -1,4 +1,4 @@
-"""The one entry to our repairs of DataFusion 56, for queries and for views.
+"""Applies our repairs of DataFusion 56 to queries and to views.
 
 DataFusion accepts some queries that it then answers wrongly. `Engine.prepare` applies the repairs:
 
@@ -6,7 +6,17 @@ DataFusion accepts some queries that it then answers wrongly. `Engine.prepare` a
     overflow       an integer that would wrap around becomes an error
     `_started`     optimizer rules and statistics that give wrong answers are turned off
 
-When DataFusion has fixed one of these bugs, delete its step here, and then its module.
+When DataFusion has fixed one of these bugs, delete its step here or in `rewrites.rewritten`, and then its module.
+Some repairs have further parts, which must go with them:
+
+    floats           `planner` and `warehouse` pass each table through `with_plain_floats`
+    shared_columns   `planner` retries a query that it cannot plan with `rewrites.without_shared_columns`,
+                     and `_renamed` removes `MARK` from the names of columns
+    overflow         `Prepared.starts` tries other checked forms, and `incremental` and `warehouse` reword the
+                     error with `explained`
+
+`overflow` also has tools that other modules need without that repair. Move them before you delete it: `READING`,
+`NESTING`, `panics_as_errors`, `plans_alike` and `types_of`.
 """
 
 import contextlib
