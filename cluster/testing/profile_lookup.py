@@ -12,7 +12,6 @@ from cluster.emulator.kind.protocol import NodeKind
 
 if TYPE_CHECKING:
     from cluster.testing.chaos.profiles import Profile
-    from cluster.testing.chaos.scenario.script import Scenario
 
 
 def load_profile(kind: NodeKind) -> Profile:
@@ -45,23 +44,3 @@ def _load_plugin_profile(kind: NodeKind) -> Profile:
     if not isinstance(profile, Profile):
         raise UsageError(f"load_profile of the module {module.__name__} must return a Profile")
     return profile
-
-
-def check_for_kind(scenario: Scenario) -> None:
-    """Raise `UsageError` if the scenario's kind of node cannot play it.
-
-    Every scenario is checked when it is read, so this loads no whole profile.
-    """
-    match scenario.kind.name:
-        case "built_in":
-            pass  # `--bin` or `--server` may still turn the scenario into one for another kind
-        case "server" | "packets":
-            pass  # `cluster.testing.kinds.server.fitting` first leaves out what a mix cannot use
-        case "program":
-            from cluster.testing.kinds.program.scenarios import check_scenario
-
-            check_scenario(scenario)
-        case _:
-            from cluster.testing.chaos.scenario.checks import check_commands
-
-            check_commands(scenario)

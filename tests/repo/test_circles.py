@@ -13,6 +13,8 @@ import pytest
 from tests.support.paths import ROOT
 from tests.support.sources import statements_of
 
+type Imports = Mapping[str, set[str]]
+
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 CALLS_INTO_KINDS = {
     "cluster.emulator.kind.protocol": {"cluster.emulator.hooks"},
@@ -23,11 +25,8 @@ CALLS_INTO_KINDS = {
     },
     "cluster.testing.profile_lookup": {
         "cluster.testing.chaos.profiles",
-        "cluster.testing.chaos.scenario.checks",
-        "cluster.testing.chaos.scenario.script",
         "cluster.testing.kinds.built_in.profile",
         "cluster.testing.kinds.program.profile",
-        "cluster.testing.kinds.program.scenarios",
         "cluster.testing.kinds.server.profile",
     },
 }
@@ -59,23 +58,48 @@ def imported(source: str, modules: Collection[str]) -> set[str]:
     return names.intersection(modules)
 
 
-def circle(sources: Mapping[str, str]) -> list[str]:
-    """Return the modules of one circle of imports, in order; empty if there is none."""
-    graph = {name: imported(source, sources) - {name} for name, source in sources.items()}
-    for name in graph.keys() & CALLS_INTO_KINDS.keys():
-        graph[name] -= CALLS_INTO_KINDS[name]
+def graph_of(sources: Mapping[str, str]) -> Imports:
+    """Return which other modules each module imports."""
+    return {name: imported(source, sources) - {name} for name, source in sources.items()}
+
+
+def circle(graph: Imports, exempt: Imports) -> list[str]:
+    """Return the modules of one circle without an exempt import, in order; empty if there is none."""
+    checked = {name: targets - exempt.get(name, set()) for name, targets in graph.items()}
     try:
-        TopologicalSorter(graph).prepare()
+        TopologicalSorter(checked).prepare()
     except CycleError as error:
         return list(error.args[1])
     return []
+
+
+def stale_exemptions(graph: Imports, exempt: Imports) -> list[str]:
+    """Return the exempt imports that do not exist, or that close no circle."""
+    return sorted(
+        f"{name} -> {target}"
+        for name, targets in exempt.items()
+        for target in targets
+        if target not in graph.get(name, ()) or name not in reachable(graph, target)
+    )
+
+
+def reachable(graph: Imports, start: str) -> set[str]:
+    """Return the modules that `start` imports, directly or by way of others."""
+    found, pending = set(), [start]
+    while pending:
+        new = graph[pending.pop()] - found
+        found |= new
+        pending += new
+    return found
 
 
 @pytest.mark.long(10, core=True)
 def test_no_modules_import_each_other_in_a_circle() -> None:
     sources = product()
     assert len(sources) > 100, "the search finds too few modules"
-    assert not circle(sources)
+    graph = graph_of(sources)
+    assert not circle(graph, CALLS_INTO_KINDS)
+    assert not stale_exemptions(graph, CALLS_INTO_KINDS), "delete these from CALLS_INTO_KINDS"
 
 
 @pytest.mark.parametrize(
@@ -90,5 +114,19 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
 )
 def test_a_planted_circle_is_found(back: str) -> None:
     sources = {"a": "", "a.world": "from a.faults import Play", "a.faults": "from a import damage"}
-    assert not circle({**sources, "a.damage": "import os"})
-    assert set(circle({**sources, "a.damage": back})) == {"a.world", "a.faults", "a.damage"}
+    assert not circle(graph_of({**sources, "a.damage": "import os"}), {})
+    found = circle(graph_of({**sources, "a.damage": back}), {})
+    assert set(found) == {"a.world", "a.faults", "a.damage"}
+
+
+@pytest.mark.parametrize(
+    ("graph", "stale"),
+    [
+        pytest.param({"a": {"b"}, "b": {"c"}, "c": {"a"}}, [], id="needed"),
+        pytest.param({"a": set(), "b": {"a"}}, ["a -> b"], id="no import"),
+        pytest.param({"a": {"b"}, "b": set()}, ["a -> b"], id="no circle"),
+        pytest.param({"b": set()}, ["a -> b"], id="no module"),
+    ],
+)
+def test_an_exemption_is_stale_unless_it_closes_a_circle(graph: Imports, stale: list[str]) -> None:
+    assert stale_exemptions(graph, {"a": {"b"}}) == stale

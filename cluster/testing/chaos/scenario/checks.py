@@ -22,6 +22,7 @@ from cluster.testing.chaos.scenario.expectations import OF_WRITES, LeaderNot, Vo
 from cluster.testing.chaos.scenario.kinds import OF_LINKS
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger
 from cluster.testing.chaos.scenario.nemesis import sample_command
+from cluster.testing.chaos.scenario.program_checks import check_for_program
 from cluster.testing.chaos.scenario.script import (
     Scenario,
     Step,
@@ -29,7 +30,6 @@ from cluster.testing.chaos.scenario.script import (
 )
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, WORKLOADS, workloads_for
 from cluster.testing.chaos.workloads.catalog import CLIENT_API
-from cluster.testing.profile_lookup import check_for_kind
 
 KEYS_OF_KINDS: Final = {
     "cluster": (
@@ -99,7 +99,21 @@ def check(scenario: Scenario) -> None:
             check_step(Step(do=command), ())
         except CommandError as error:
             raise UsageError(f"mix {str(command)!r}: {error}") from None
-    check_for_kind(scenario)
+    _check_playable(scenario)
+
+
+def _check_playable(scenario: Scenario) -> None:
+    """Raise `UsageError` if the scenario's kind of node cannot play it."""
+    match scenario.kind.name:
+        case "built_in":
+            pass  # `--bin` or `--server` may still turn the scenario into one for another kind
+        case "server" | "packets":
+            pass  # `cluster.testing.kinds.server.fitting` first leaves out what a mix cannot use
+        case "program":
+            check_commands(scenario)
+            check_for_program(scenario)
+        case _:
+            check_commands(scenario)
 
 
 def _check_workload_name(traffic: Traffic, server: str) -> None:
