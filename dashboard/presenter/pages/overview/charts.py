@@ -186,8 +186,8 @@ def _bands(buckets: tuple[int, ...], rows: int) -> list[tuple[str, int]]:
 
 
 def _short(value: int) -> str:
-    """Shorten a bucket's limit: 2048 becomes "2k"."""
-    return str(value) if value < 1024 else f"{value // 1024}k"
+    """Shorten a bucket's limit: 2047 and 2048 become "2k"."""
+    return str(value) if value < 1024 else f"{round(value / 1024)}k"
 
 
 def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
