@@ -116,11 +116,13 @@ class SyncPolicy:
         """Refuse sizes and choices that contradict each other."""
         for name, choices in _CHOICES.items():
             if (value := getattr(self, name)) not in choices:
-                raise ValueError(f"{name}: {value!r} is not one of {choices}")
+                raise ValueError(f"{name}: {value!r} is not one of {', '.join(choices)}")
         self._check_numbers()
         # A segment has at least four blocks of 4 KiB, and at most 2 GiB, so that its offsets fit into 32 bits.
         if not _ALIGNMENT * 4 <= self.segment_bytes <= _SEGMENT_MAX:
-            raise ValueError(f"segment_bytes: {self.segment_bytes} is out of range")
+            raise ValueError(
+                f"segment_bytes: {self.segment_bytes} is out of range (16 KiB to 2 GiB)"
+            )
         # If the step has its default value and that exceeds a segment, shrink it instead of refusing it.
         if self.fill_step_bytes == _FILL_STEP_BYTES > self.segment_bytes:
             object.__setattr__(self, "fill_step_bytes", self.segment_bytes)
