@@ -1,6 +1,7 @@
 """Which release this is, and the refusal of a running cluster of another one."""
 
 import re
+from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UnfitEnvironmentError
@@ -13,13 +14,16 @@ class OtherVersionError(UnfitEnvironmentError):
     """A running cluster was started by another version of raftdeck, whose requests and replies may differ."""
 
 
-def check_version(cluster: str, version: str) -> None:
+def check_version(cluster: str, version: str, data_dir: str) -> None:
     """Raise `OtherVersionError` unless the supervisor of a cluster runs this version."""
-    if version != VERSION:
-        raise OtherVersionError(
-            f"cluster {cluster!r} runs raftdeck {version}, and this is raftdeck {VERSION}; stop it"
-            f" with: raftdeck down -c {cluster}; then start it again with raftdeck up. Its data stays"
-        )
+    if version == VERSION:
+        return
+    from cluster.common.files.known import options_to_start
+
+    raise OtherVersionError(
+        f"cluster {cluster!r} runs raftdeck {version}, and this is raftdeck {VERSION}. Its data stays"
+        f" if you restart it: raftdeck down -c {cluster}; raftdeck up{options_to_start(Path(data_dir))}"
+    )
 
 
 def versions() -> dict[str, str | None]:

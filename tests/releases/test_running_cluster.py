@@ -49,6 +49,9 @@ def test_a_running_cluster_of_the_last_release_is_refused_until_it_is_restarted(
     for line in ("status", "status --watch", "kv put a 1", "node kill n1", "up -d --name old"):
         done = call_raftdeck(*line.split())
         assert (done.returncode, "raftdeck down -c old" in done.stderr) == (Exit.UNFIT, True), line
+        assert f"raftdeck up --data {data_dir}" in done.stderr, (
+            "a bare `up` starts an empty cluster"
+        )
     with pytest.raises(OtherVersionError):
         LocalCluster.attach("old")
     with closing(MessageFeed(run_dir_of("old"))) as feed, pytest.raises(OtherVersionError):

@@ -98,6 +98,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The part of the greeting that every version must be able to read. Never change these fields."""
 
     name: str
+    data_dir: str
     version: str = "unknown"
 
 
@@ -122,7 +123,7 @@ class Hello(Request[Greeting], frozen=True, tag="hello", forbid_unknown_fields=F
     def decode_reply(self, payload: object) -> Greeting:
         """Raise `OtherVersionError` before reading the fields that differ between versions."""
         identity = msgspec.convert(payload, Identity)
-        check_version(identity.name, identity.version)
+        check_version(identity.name, identity.version, identity.data_dir)
         return msgspec.convert(payload, Greeting)
 
 

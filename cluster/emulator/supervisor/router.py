@@ -160,6 +160,7 @@ class RequestRouter:
         gateways = self.operations.gateways
         return protocol.Greeting(
             name=self.operations.spec.name,
+            data_dir=str(self.operations.spec.data_dir),
             version=VERSION,
             pid=os.getpid(),
             run_dir=str(gateways.run_dir),

@@ -24,6 +24,7 @@ from tests.support.paths import ROOT
 EVENT = Event(1, 2, "user", "mark", None, "hello")
 SWEEP = Sweep(number=1, knob="nodes", values=(3, 5), rounds=2, knobs=Knobs())
 GREETING = protocol.Greeting(
+    data_dir="data",
     name="deck",
     version=VERSION,
     pid=7,
@@ -115,7 +116,7 @@ def test_a_malformed_request_is_refused_with_the_name_of_its_field(verb, argumen
 @pytest.mark.parametrize("greeting", [{"version": "0.1.0", "pid": "other type"}, {}])
 def test_the_greeting_of_another_version_is_refused_whatever_else_it_has(greeting):
     with pytest.raises(OtherVersionError, match="raftdeck down -c deck"):
-        protocol.Hello().decode_reply({"name": "deck", **greeting})
+        protocol.Hello().decode_reply({"name": "deck", "data_dir": "data", **greeting})
 
 
 MISSPELT = """
