@@ -1,6 +1,7 @@
 """Lets every number on the command line have a unit (`wal.common.quantities`).
 
-A verb declares `int`, `float` or a range of click's. The metavar or the name says what a bare number means.
+A command declares `int`, `float` or one of click's range types. The option's metavar or name gives the unit of a
+bare number, which is a number that is typed without a unit.
 """
 
 import contextlib
@@ -17,12 +18,12 @@ _UNITS_BY_METAVAR: Final[Mapping[str, Unit]] = {
 
 
 def unit_of(parameter: click.Parameter) -> Unit:
-    """Return the unit of a bare number."""
+    """Return the unit of an option's bare numbers: from its metavar ("MS"), or else its long flag ("--wait-ms")."""
     return _UNITS_BY_METAVAR.get(parameter.metavar or "") or unit_in_name(parameter.opts[-1])
 
 
 class _WithUnits(click.ParamType):  # type: ignore[type-arg]  # click 8.1 has no type parameter
-    """Reads the unit. The next base class checks the number."""
+    """A mixin for click's numeric types that reads the unit. The click type then checks the number."""
 
     @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -38,8 +39,8 @@ def _number(kind: type[int | float], value: str, parameter: click.Parameter) -> 
     unit = unit_of(parameter)
     try:
         if unit.endswith("/s"):
-            note_thousands(value)
-        with contextlib.suppress(ValueError):  # it may have a unit
+            note_thousands(value)  # warns that a rate of "1.000" is read as 1, not as 1000
+        with contextlib.suppress(ValueError):  # not a bare number, so try it with a unit
             return kind(value)
         return read_whole(value, unit) if kind is int else float(read_quantity(value, unit))
     except ValueError as error:
@@ -53,6 +54,6 @@ _WITH_UNITS: Final[Mapping[type, type]] = {
 
 
 def allow_units(parameter: click.Parameter) -> None:
-    """Replace a numeric type by one with the same limits that also reads units."""
+    """If a parameter is numeric, replace its type by one with the same limits that also reads units."""
     if kind := _WITH_UNITS.get(type(parameter.type)):
         parameter.type = kind(**vars(parameter.type))

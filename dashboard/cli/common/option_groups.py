@@ -1,4 +1,4 @@
-"""The groups of options in a long help, with the common ones first. The reference of commands has the same."""
+"""The groups of options in the long help of a verb (a subcommand). The command reference uses the same groups."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -124,17 +124,20 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
 
 
 def is_everywhere(option: click.Option) -> bool:
-    """Tell whether every verb has this option. A help lists those last."""
+    """Tell whether this is an option that every verb has. The help lists such options last."""
     return option.opts[-1] in ("--debug", "--help")
 
 
 def grouped(path: str, context: click.Context) -> dict[str, list[click.Option]]:
-    """Return the visible options of a verb by title, in the order of its help. `path`: "sim run"."""
+    """Return a verb's visible options by the title of their group, in the order of its help.
+
+    `path` names the verb, as in "sim run". Options that `GROUPS` does not name form a last group.
+    """
     parameters = context.command.get_params(context)
     visible = [
         option for option in parameters if isinstance(option, click.Option) and not option.hidden
     ]
-    ungrouped = sorted(visible, key=is_everywhere)
+    ungrouped = sorted(visible, key=is_everywhere)  # --debug and --help go last
     groups = {}
     for title, flags in GROUPS.get(path, {}).items():
         members = [option for flag in flags.split() for option in ungrouped if flag in option.opts]

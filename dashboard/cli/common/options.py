@@ -1,4 +1,7 @@
-"""The options that many commands share."""
+"""The options that many commands share.
+
+A *setting* is an option whose value may also come from an environment variable or from the TOML settings file.
+"""
 
 import sys
 from collections.abc import Callable
@@ -21,7 +24,7 @@ def all_of(*options: Decorator) -> Decorator:
     """Join several options into one decorator. The help lists them in this order."""
 
     def declare(function: _Function) -> _Function:
-        for option in reversed(options):
+        for option in reversed(options):  # as stacked decorators apply: the last one first
             function = option(function)
         return function
 
@@ -30,7 +33,7 @@ def all_of(*options: Decorator) -> Decorator:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One setting. `default` describes the default for the help; a verb gets None in that case."""
+    """One setting. `default` is only a text for the help: a command gets None if the setting is not given."""
 
     name: str
     kind: type
@@ -41,12 +44,12 @@ class Setting:
 
     @property
     def variable(self) -> str:
-        """The environment variable."""
+        """The name of the environment variable that sets it."""
         return f"RAFTDECK_{self.name.upper()}"
 
     @property
     def flag(self) -> str:
-        """The long option, and the key in the TOML file without its dashes."""
+        """The long option. Without the leading dashes, it is also the key in the settings file."""
         return "--" + self.name.replace("_", "-")
 
 
@@ -65,7 +68,7 @@ class _SettingOption(click.Option):
 
 
 def option_of(setting: Setting, *short: str, **extra: Any) -> Decorator:
-    """Declare an option that is a setting (`dashboard.cli.common.settings`)."""
+    """Return the click option for a setting. `short` are further flags, such as "-c"; `extra` goes to click."""
     kind: Any = click.Choice(setting.choices) if setting.choices else setting.kind
     flags = setting.flag
     if setting.kind is bool:
@@ -107,7 +110,7 @@ group_option: Final = click.option(
 
 
 def on_option(what: str) -> Decorator:
-    """Add `--on`. Its value is "" for this machine."""
+    """Return the option `--on`, which runs `what` ("the nodes") on a Ray cluster. Its value is "" for this machine."""
 
     def check(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
         if text is not None:
@@ -121,7 +124,7 @@ def on_option(what: str) -> Decorator:
 
 
 def mode_option(function: _Function) -> _Function:
-    """Add `--mode`: what reads promise (docs/explanation/reads.md). The value is a `ReadMode`, or None."""
+    """Add `--mode`: the consistency of reads (docs/explanation/reads.md). The value is a `ReadMode`, or None."""
 
     def parse(context: click.Context, option: click.Parameter, text: str | None) -> ReadMode | None:
         from cluster.client.types import read_mode
@@ -141,7 +144,10 @@ def mode_option(function: _Function) -> _Function:
 
 
 def confirm_removal(question: str, *, verb: str = "remove", done: str = "removed") -> None:
-    """Ask the user to confirm a removal. Raises `CommandError` if the user declines or cannot be asked."""
+    """Ask the user to confirm a removal. Raises `CommandError` if the user declines or cannot be asked.
+
+    `verb` and `done` name the action in those errors, as in "remove" and "removed".
+    """
     if not sys.stdin.isatty():
         raise CommandError(
             Exit.USAGE, f"cannot ask for confirmation without a terminal; add --yes to {verb}"

@@ -1,4 +1,8 @@
-"""Prints data on stdout, and everything else on stderr."""
+"""Prints data on stdout, and everything else on stderr.
+
+An *advised command* is one that a message suggests, as in "see: raftdeck status". Where it would act on another
+cluster than the running command does, `addressed` adds the option that names the cluster.
+"""
 
 import contextlib
 import json
@@ -11,12 +15,12 @@ import click
 from cluster.common.exits import CommandError, Exit
 
 _TO_COPY: Final = ("report: ", "repeat: ", "to inject ", "with: ", "raftdeck ")
-"""A line with a path or a command is pasted, so it gets no line break."""
+"""Markers of a line with a path or a command. Users copy such a line, so it is never wrapped."""
 _INDENT_MIN: Final = 10
 
 
 def is_unicode(stream: object) -> bool:
-    """Tell whether a stream can carry every character."""
+    """Tell whether a stream has a Unicode encoding. One without an encoding counts as UTF-8."""
     return (getattr(stream, "encoding", None) or "utf-8").lower().startswith("utf")
 
 
@@ -26,7 +30,7 @@ def print_json(document: Mapping[str, Any]) -> None:
 
 
 def print_json_list(head: Mapping[str, Any], name: str, items: Iterable[object]) -> None:
-    """Print one document with a list that is never in memory as a whole, and then its `count`.
+    """Print one JSON object: the fields of `head`, the list `name`, which is streamed from `items`, and its `count`.
 
     Nothing is printed before the first item has arrived, so an early error leaves stdout empty.
     """
@@ -55,13 +59,13 @@ def _json_fallback(value: object) -> str:
 
 
 def advise_on(cluster: str) -> None:
-    """Make the commands that later messages advise act on this cluster, unless `--cluster` has named one."""
+    """Remember the cluster that advised commands in later messages must act on, unless one is already known."""
     state = click.get_current_context().obj
     state.cluster = state.cluster or cluster
 
 
 def addressed(text: str) -> str:
-    """Return a message whose advised commands act on the cluster of the running verb."""
+    """Return the message, with the current cluster added to each `raftdeck` command in it that needs it."""
     ctx = click.get_current_context(silent=True)
     return str(ctx.obj.addressed(text)) if ctx and ctx.obj else text
 
@@ -86,7 +90,7 @@ def noting_interrupt(text: str) -> Iterator[None]:
 
 
 def fitted(verdict: str) -> str:
-    """Wrap the long lines of a verdict between words, if all output goes to a terminal."""
+    """Wrap the text of a verdict to the terminal's width, if both stdout and stderr are terminals."""
     import shutil
 
     from cluster.common.text import widths
@@ -112,7 +116,7 @@ def _hanging_indent(line: str, width: int) -> str:
     indent = max(_INDENT_MIN, own_indent + 2)
     last_cell = line.rpartition("  ")[2]  # two spaces separate the columns
     last_column = len(line) - len(last_cell)
-    if 3 * last_column < 2 * width:
+    if 3 * last_column < 2 * width:  # it begins in the first two thirds
         indent = max(indent, last_column)
     return " " * indent
 

@@ -15,13 +15,17 @@ from dashboard.cli.common.commands import LateCheckedOption
 
 
 def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any]:
-    """Return an option that refuses a wrong file before minutes are spent."""
+    """Return the option `name` for an output file, with the help `text`.
+
+    The path is checked before the command's work begins: it must be writable, and must not be an input file.
+    """
 
     def check(context: click.Context, option: click.Parameter) -> None:
         path = context.params[str(option.name)]
         if path is None:
             return
         others = [value for key, value in context.params.items() if key != option.name]
+        # A command that updates its output file also reads it, so that file may be an input.
         inputs = () if kind.if_exists == "update" else _files_named_in(others)
         try:
             check_output(path, kind, inputs)
@@ -33,7 +37,7 @@ def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any
 
 
 def _files_named_in(value: object) -> Iterator[Path]:
-    """Yield the existing files that an argument names, also as a word of a command such as `--check "sh verify.sh"`."""
+    """Yield the existing files that an argument names, as a whole or as one word, as in `--check "sh verify.sh"`."""
     if isinstance(value, list | tuple):
         for item in value:
             yield from _files_named_in(item)

@@ -1,4 +1,4 @@
-"""The options that give a real server a user's client."""
+"""The options for `--client`: the user's own program, which sends requests to a real server (`--server`)."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -44,7 +44,10 @@ timeout_option: Final = click.option(
 def take_client(
     given: dict[str, Any], server: NodeProgram | None, workload: str = ""
 ) -> NodeProgram | None:
-    """Remove `client_options` from a verb's options, and return the server with its client. Raises `UsageError`."""
+    """Remove the `--client*` options from `given`, and return `server` with that client attached.
+
+    Without `--client`, `server` is returned unchanged. Raises `UsageError`.
+    """
     path = given.pop("client")
     python = given.pop("client_python")
     assignments = given.pop("client_options")
@@ -64,7 +67,7 @@ def take_client(
 
 
 def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeProgram | None:
-    """Remove the client's options from the settings of `up`, and return the server with its client.
+    """Do `take_client` for `raftdeck up`, and check that the cluster's background load can use the client.
 
     With a client, `--workload` chooses the requests that `raftdeck tune --load on` sends. Raises `UsageError`.
     """
@@ -86,7 +89,7 @@ def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeP
 
 
 def _pairs(lines: tuple[str, ...]) -> Mapping[str, str]:
-    """Parse the NAME=VALUE texts of `--client-option`. Raises `UsageError`."""
+    """Parse the NAME=VALUE texts of `--client-option` into keyword arguments. Raises `UsageError`."""
     pairs: dict[str, str] = {}
     for line in lines:
         name, equals, text = line.partition("=")

@@ -34,12 +34,13 @@ STEPS: Final = {
     # These print as they go, give the terminal to another program, or call `showing` themselves.
     "kv watch, kv lock, dlog produce, dlog consume, dlog coordinator, node exec, wal dump, wal tail, wal cwal dump": ("", ""),
 }  # fmt: skip
-"""By command or group: the first step, and what a person must know after Ctrl-C."""
+"""By command or group: the text of the first step, and the note to print after Ctrl-C."""
 _lock: Final = threading.RLock()
 os.register_at_fork(
     before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_lock.release
 )
 _lines: Final[list[_Line]] = []
+"""The progress line while `showing` runs; otherwise empty."""
 
 
 def steps_of(command: str) -> tuple[str, str]:
@@ -50,19 +51,22 @@ def steps_of(command: str) -> tuple[str, str]:
 
 
 def step(text: str, share: float | None = None) -> None:
-    """Name the present step. With the `share` of the work that is done, the line estimates the time left."""
+    """Set the text of the progress line. `share` is the fraction done, 0 to 1, and gives the time left."""
     for line in _lines:
         line.update(text, share)
 
 
 def is_shown() -> bool:
-    """Tell whether a terminal shows the steps."""
+    """Tell whether a progress line is active."""
     return bool(_lines)
 
 
 @contextlib.contextmanager
 def showing(text: str, after_interrupt: str = "") -> Iterator[None]:
-    """Show the line while the block runs, with `text` as its first step. Without a text, show none."""
+    """Show the progress line while the block runs, with `text` as its first step.
+
+    `after_interrupt` is printed after Ctrl-C. Does nothing without a text or a terminal, or if a line is active.
+    """
     has_terminal = sys.stderr and sys.stderr.isatty() and os.getenv("TERM") != "dumb"
     if not text or not has_terminal or is_shown():
         yield
@@ -105,16 +109,17 @@ class _Line:
         self._began_s = monotonic()
         self._is_drawn = False
         self._share: float | None = None
+        """The fraction of the work that is done; None if the step reports none."""
         self._baseline_s = 0.0
         self._baseline_share = 0.0
         """The rate of the work is measured from this time and share."""
         self._estimated_end_s = 0.0
         """0 while there is no estimate."""
         self.is_paused = False
-        """After a prompt, a part of a line, or output to a pipe whose reader may use the terminal."""
+        """Stops the drawing after an unfinished line (a prompt), or output to a pipe whose reader may print."""
 
     def update(self, text: str, share: float | None) -> None:
-        """Take the next step, and estimate the end from the rate at which `share` has grown."""
+        """Set the step's text, and estimate the end from the rate at which `share`, the fraction done, has grown."""
         now_s = monotonic()
         if share is None or self._share is None or share < self._share:  # a new piece of work
             self._baseline_s = now_s
@@ -143,6 +148,7 @@ class _Line:
                     return  # a job in the background must not draw over the shell's prompt
             if spent_s >= SILENT_S and not self.is_paused:
                 self._is_drawn = True
+                # Leave the last column free, so that the terminal does not wrap the line.
                 text_width = max(0, columns - 1 - len(times))
                 self._terminal.write(f"{_ERASE}{self._text[:text_width]}{times}\r")
                 self._terminal.flush()
@@ -157,7 +163,7 @@ class _Line:
 
 
 class _Erasing:
-    """A stream of text or bytes that erases the line before it writes."""
+    """Wraps stdout or stderr, and erases the progress line before each write."""
 
     def __init__(self, stream: Any, line: _Line) -> None:
         self._stream = stream
@@ -175,6 +181,7 @@ class _Erasing:
                 is_terminal = self._stream.isatty()
                 if is_terminal or not self._stream.seekable():  # the reader of a pipe may print too
                     self._line.erase()
+                    # Draw again only after a complete line on the terminal; otherwise it could overwrite output.
                     ends_line = piece[-1:] in ("\n", b"\n")
                     self._line.is_paused = not (is_terminal and ends_line)
             return self._stream.write(piece)

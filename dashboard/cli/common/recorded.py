@@ -1,4 +1,4 @@
-"""The argument RUN, which names a recording."""
+"""The argument RUN, which names the recording of one run of a cluster (see `RUN_HELP`)."""
 
 import functools
 import os
@@ -24,7 +24,7 @@ RUN_HELP: Final = (
 
 
 def find_place(run: str) -> tuple[Path, int | None]:
-    """Return the path of the recording that RUN names, and its number after "@" (None: the newest run)."""
+    """Resolve RUN to a data directory or recording file, and to the number after "@" (None: the newest run)."""
     from cluster.common.files.known import known_clusters
     from cluster.common.files.paths import default_data_dir
 
@@ -38,6 +38,7 @@ def find_place(run: str) -> tuple[Path, int | None]:
     clusters = known_clusters()
     data_dir = next((directory for cluster, directory in clusters if cluster == name), None)
     looks_like_path = os.sep in name or name.endswith((".db", ".rec"))
+    # A known cluster takes precedence over a directory of the same name.
     if looks_like_path or (path.is_dir() and data_dir is None):
         if not path.exists():
             raise CommandError(Exit.UNKNOWN, f"{path}: no such file or directory")
@@ -53,7 +54,7 @@ def find_place(run: str) -> tuple[Path, int | None]:
 
 
 def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the argument RUN to a verb. Its default is the setting `cluster`, or else the only cluster."""
+    """Add the argument RUN to a command. Its default is the setting `cluster`, or else the only cluster."""
 
     @functools.wraps(function)
     def with_run(run: str | None, **options: Any) -> Any:
@@ -70,7 +71,7 @@ def open_recording(run: str) -> Recording:
     from cluster.emulator.recording.reader import Recording
 
     path, number = find_place(run)
-    if os.path.isfile(path / "evidence.json"):  # the directory of a test
+    if os.path.isfile(path / "evidence.json"):  # a test's results; its cluster is in "data"
         path /= "data"
         if not path.is_dir():
             raise CommandError(

@@ -19,26 +19,29 @@ from node.process.assertions import NO_ASSERTIONS
 
 @dataclass(slots=True)
 class State:
-    """The global options, and the cluster of the running verb. Each run of the program has one."""
+    """The global options, and the cluster of the running command. Each run of the program has one."""
 
     debug: bool = False
     config: Path | None = None
     cluster: str | None = None
-    """The name or data directory of the cluster that the verb works on, once that is known."""
+    """The name or data directory of the cluster that the command works on, once that is known."""
     context: click.Context | None = None
 
     def addressed(self, text: str) -> str:
-        """Return a message whose advised commands act on the verb's cluster."""
+        """Return the message, with `cluster` added to each `raftdeck` command in it that would use another one."""
         if not (self.cluster and self.context and "raftdeck " in text):
             return text
         from dashboard.cli.common.advice import addressed
 
-        with contextlib.suppress(CommandError, OSError):  # the message matters more than its advice
+        with contextlib.suppress(CommandError, OSError):  # on an error, keep the message as it is
             return addressed(text, self.cluster, self.context)
         return text
 
     def lacks_file(self) -> bool:
-        """Tell whether there is certainly no settings file. `file_settings` reports all other problems."""
+        """Tell whether there is no settings file to read: `--config` is not given, and the default file is absent.
+
+        Any other error gives False, so that `file_settings` runs and reports it.
+        """
         from cluster.common.files.paths import config_path
 
         try:
@@ -48,7 +51,7 @@ class State:
         return False
 
     def file_settings(self) -> dict[str, Any]:
-        """Return the settings of the TOML file."""
+        """Read the settings file: that of `--config`, which must exist, or else the default one."""
         from cluster.common.files.paths import config_path
         from dashboard.cli.common.settings import read_settings
 
@@ -57,13 +60,14 @@ class State:
 
 def run(group: click.Command, arguments: list[str] | None = None) -> int:
     """Run the command line and return the exit code; no traceback without `--debug`."""
-    if NO_ASSERTIONS:
+    if NO_ASSERTIONS:  # an error message, if Python runs with -O
         note(f"Error: {NO_ASSERTIONS}")
         return int(Exit.UNFIT)
     state = State()
     if isinstance(sys.stdout, io.TextIOWrapper) and not is_unicode(sys.stdout):
         sys.stdout.reconfigure(errors="backslashreplace")  # as stderr does
-    if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:  # every child would seem to exit with 0
+    # If the parent process left SIGCHLD ignored, every child would seem to exit with 0.
+    if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     previous_handler = signal.signal(signal.SIGTERM, _interrupt)
     previous_hook = sys.unraisablehook
@@ -75,22 +79,24 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
     except click.ClickException as error:
         error.show()
         return int(Exit.USAGE)
-    except Exception as error:  # the edge: everything becomes an exit code here
+    except Exception as error:  # the outermost handler: every error becomes an exit code
         return _report(error, state)
     finally:
         _flush(sys.stdout)
         _flush(sys.stderr)
         signal.signal(signal.SIGTERM, previous_handler)
         sys.unraisablehook = previous_hook
-    return code if isinstance(code, int) else int(Exit.HELD)  # an int: `ctx.exit(code)`
+    # A command gives an int by returning it or with `ctx.exit`. Anything else is success (HELD, 0).
+    return code if isinstance(code, int) else int(Exit.HELD)
 
 
 def _interrupt_again(ignored: sys.UnraisableHookArgs) -> None:
-    """Repeat a Ctrl-C that Python ignored: one that came during a destructor or a weakref callback.
+    """As `sys.unraisablehook`, repeat a Ctrl-C that Python dropped in a destructor or a weakref callback.
 
     Imports run such callbacks. Without the repeat, a Ctrl-C during the start could leave a cluster running.
     """
     if isinstance(ignored.exc_value, KeyboardInterrupt):
+        # An exception from this hook would be dropped too, so let a timer raise it 10 ms later.
         signal.signal(signal.SIGALRM, _interrupt)
         signal.setitimer(signal.ITIMER_REAL, 0.01)
     else:
@@ -135,5 +141,5 @@ def _report(error: Exception, state: State) -> int:
 
 
 def _interrupt(number: int, _frame: object) -> None:
-    """Handle a signal like Ctrl-C."""
+    """Handle a signal as if it were Ctrl-C."""
     raise KeyboardInterrupt(number)

@@ -22,7 +22,7 @@ TICKS_OVER_SSH: Final = 4
 
 
 def data_dir_of(run_dir: Path) -> Path | None:
-    """Return a running cluster's data directory. It is read from the lock file, so the supervisor may hang."""
+    """Return a running cluster's data directory. It comes from the lock file, so a hung supervisor is harmless."""
     from cluster.common.files.paths import FileLock
 
     holder = FileLock.read_holder(run_dir)
@@ -30,7 +30,7 @@ def data_dir_of(run_dir: Path) -> Path | None:
 
 
 def wall_clock_ms() -> int:
-    """Return the current Unix time in ms, on the clock that frames use."""
+    """Return the current Unix time in ms, on the clock of the cluster's status frames."""
     return cluster_time.unix_ms()
 
 
@@ -54,7 +54,10 @@ def look_of(
     data_dir: Path | None = None,
     shots: Path = Path(),
 ) -> Look:
-    """Return the dashboard's display settings, from the options and the environment."""
+    """Return the dashboard's display settings, from the options and the environment.
+
+    `hz` is the number of updates per second, and `shots` the directory for screenshots.
+    """
     from dashboard.screen.app import Look
 
     # An empty NO_COLOR must have no effect (no-color.org), but Textual would turn colours off.
@@ -73,11 +76,15 @@ def look_of(
 
 @contextmanager
 def live_controller(run_dir: Path, *, readonly: bool = False, **extra: Any) -> Iterator[Controller]:
-    """Yield a controller for a running cluster. A read-only one cannot send the supervisor anything."""
+    """Yield the dashboard's controller for a running cluster. `extra` goes to `Controller`.
+
+    A read-only controller gets no runner, which is the part that sends commands to the supervisor.
+    """
     from dashboard.screen.controller import Controller
     from dashboard.screen.runner import LiveRunner
     from dashboard.sources.live import LiveSource
 
+    # A slide show must know when the user changes the cluster, so that its next slide restores it.
     slides = extra.get("slides")
     on_change = slides.take_over if slides else lambda: None
     with (
@@ -94,7 +101,7 @@ def run_app(controller: Controller, look: Look) -> int:
     app = DeckApp(controller, look)
     result = app.run()
     if app.terminal_lost:
-        return 128 + signal.SIGHUP
+        return 128 + signal.SIGHUP  # the code that a shell gives for a hangup
     if app.return_code:
         raise CommandError(Exit.UNFIT, "the dashboard failed; the cluster keeps running without it")
     if controller.picture.problem:

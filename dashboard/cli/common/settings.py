@@ -123,12 +123,15 @@ def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
 
 
 def _checked_value(setting: Setting, value: object) -> object:
-    """Return a value from the settings file; an integer may be a text with a unit. Raises ValueError."""
+    """Check the type of a value from the settings file, and return it. Raises ValueError.
+
+    An integer may be written as a text with a unit, such as "64MiB".
+    """
     if setting.kind is int and isinstance(value, str):
         try:
             return read_whole(value, unit_in_name(setting.name))
         except ValueError as error:
             raise ValueError(f"must be an integer: {error}") from None
-    if type(value) is not setting.kind:
+    if type(value) is not setting.kind:  # `isinstance` would accept a bool as an int
         raise ValueError(f"must be {_EXPECTED[setting.kind]}")
     return value

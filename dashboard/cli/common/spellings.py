@@ -3,6 +3,9 @@
 Plain synonyms are click's aliases (`add_aliases`). `respelled` is the only place that rewrites a command
 line. It handles what an alias cannot: the meaning depends on a value, or an argument stands for an option.
 A spelling that a verb declares itself always keeps its meaning.
+
+A *verb* is a subcommand, and its `path` is its full name, such as "net partition". A *flag* is the name of an option,
+such as `--nodes`. Its *arity* is the number of values that it takes, and a *switch* is a flag that takes none.
 """
 
 import os
@@ -43,14 +46,17 @@ _SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
 
 @dataclass(slots=True)
 class _Token:
-    """An option with its values; without a flag, one argument."""
+    """An option with its values. If `flag` is "", it is a positional argument, the only item of `values`."""
 
     flag: str
     values: list[str]
 
 
 def extra_argument(path: str, command: click.Command) -> str | None:
-    """Return the option for which a further argument of a verb stands. `path`: "net partition"."""
+    """Return the option that a surplus positional argument stands for; None if the verb allows no such argument.
+
+    For a verb without arguments, it is the option that names the cluster: `status deck` is `status --cluster deck`.
+    """
     if any(isinstance(parameter, click.Argument) for parameter in command.params):
         return EXTRA_ARGUMENT.get(path)
     declared = {flag for parameter in command.params for flag in parameter.opts}
@@ -58,9 +64,9 @@ def extra_argument(path: str, command: click.Command) -> str | None:
 
 
 def add_aliases(command: click.Command) -> None:
-    """Let click accept the synonyms of a verb's options."""
+    """Let click accept the usual short flags (`-c`) and the long synonyms of a verb's options."""
     for option in command.params:
-        short = _SHORT.get(option.opts[-1])
+        short = _SHORT.get(option.opts[-1])  # the last of `opts` is the long flag
         if short and short not in _arities(command):
             option.opts.insert(0, short)
     declared_names = {
@@ -99,26 +105,30 @@ def _aliases(arities: Mapping[str, int]) -> dict[str, str]:
 
 
 def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
-    """Rewrite the words after a verb so that click understands them: options first, then `--` and the arguments."""
+    """Rewrite the words after a verb to the spellings that it declares: options first, then `--` and the arguments.
+
+    Arguments for the program of `--bin` or `--server` are moved to `ctx.meta`. Raises `click.UsageError`.
+    """
     command = ctx.command
     if not command.allow_interspersed_args:  # its arguments are another program's command line
         return words
     arities = _arities(command)
-    arities |= dict.fromkeys(_aliases(arities), 1)
+    arities |= dict.fromkeys(_aliases(arities), 1)  # each synonym takes one value
     if _has_node_arguments(words, arities):
         separator = words.index("--")
         ctx.meta[NODE_ARGUMENTS] = words[separator + 1 :]
         words = words[:separator]
-    if ctx.resilient_parsing:
+    if ctx.resilient_parsing:  # shell completion, so the line may be incomplete
         return words
     if path == "node exec":
         words = _separate_command(words, arities)
     tokens = _tokenize(words, arities)
-    if tokens is None:
+    if tokens is None:  # an option lacks its value, which click reports
         return words
     for token in tokens:
         if token.flag and token.values and token.flag not in arities:
             token.flag = _declared_flag(token, arities)
+    # The value of an unknown flag would look like a surplus argument, so leave such a line to click.
     all_flags_known = all(token.flag in arities for token in tokens if token.flag)
     arguments_max = _arguments_max(command)
     if all_flags_known and arguments_max is not None and len(_arguments(tokens)) > arguments_max:
@@ -140,7 +150,7 @@ def _has_node_arguments(words: list[str], arities: Mapping[str, int]) -> bool:
 def _arguments_max(command: click.Command) -> int | None:
     """Return how many positional arguments a command takes; None if there is no limit."""
     counts = [argument.nargs for argument in command.params if isinstance(argument, click.Argument)]
-    return None if -1 in counts else sum(counts)
+    return None if -1 in counts else sum(counts)  # -1 is click's "any number"
 
 
 def _separate_command(words: list[str], arities: Mapping[str, int]) -> list[str]:
@@ -156,6 +166,7 @@ def _separate_command(words: list[str], arities: Mapping[str, int]) -> list[str]
 
 def _tokenize(words: list[str], arities: Mapping[str, int]) -> list[_Token] | None:
     """Split a command line into options and arguments, as click will. None if an option lacks its value."""
+    # A synonym takes one value, unless the verb declares that flag itself.
     arity_of = {flag: 1 for synonyms in SYNONYMS for flag in synonyms} | dict(arities)
     tokens: list[_Token] = []
     unread = deque(words)
@@ -235,6 +246,7 @@ def _extra_argument_to_option(tokens: list[_Token], arguments_max: int, flag: st
     word = argument.values[0]
     if flag in CLUSTER:
         _refuse_value_as_cluster(word, flag, _switch_before(argument, tokens))
+    # A name has no slash, so a word with one is the data directory.
     argument.flag = "--data" if flag == "--name" and os.sep in word else flag
 
 
@@ -247,8 +259,12 @@ def _switch_before(argument: _Token, tokens: list[_Token]) -> str:
 
 
 def _refuse_value_as_cluster(word: str, flag: str, switch: str) -> None:
-    """Raise a usage error if a word is more likely a misplaced value than a cluster, as in `up 5` or `--slow yes`."""
+    """Raise a usage error if `word` is more likely a misplaced value than a cluster, as in `up 5` or `--slow yes`.
+
+    `flag` is the option that names the cluster. `switch` is the switch just before `word`, or "".
+    """
     is_switch_value = bool(switch) and word in ("0", "1")
+    # A verb with --name describes a cluster to start, so a number there probably means --nodes.
     if flag == "--name" and word.isdecimal() and not is_switch_value:
         raise click.UsageError(f"for {word} nodes, write --nodes {word}; for a name, --name {word}")
     is_number = _NUMBER.fullmatch(word) and word.strip(".")  # "." and ".." are directories

@@ -13,7 +13,7 @@ class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in new
 
     @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Return the choice or the path."""
+        """Return the absolute path if the value names a `.py` file; otherwise the matching choice."""
         if is_file(value):
             return located(value)
         try:
@@ -27,6 +27,6 @@ class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in new
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
-        """Offer files if no name fits."""
+        """Complete the names of the choices; if none matches, let the shell complete file names."""
         names = super().shell_complete(ctx, param, incomplete)
         return names or [CompletionItem(incomplete, type="file")]

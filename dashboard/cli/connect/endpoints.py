@@ -36,12 +36,14 @@ def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
     """
     running = attach(cluster)
     spec = running.spec
+    # An API (etcd, kafka) has an address on each node. A service (registry, flight) has one URL.
     served = spec.apis or spec.services
     if not api and len(served) == 1:
         api = served[0]
     if not api and not spec.server:
         raise UsageError(f"name an API; choose from: {', '.join(_NAMES)}")
     service = next((name for name in SERVICES if name == api.lower()), None)
+    # With a real server, the same word can only name a port or a part of its recipe.
     if service and not spec.server:
         url = running.service_url(service)
         if as_json:

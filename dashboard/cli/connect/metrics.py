@@ -22,6 +22,7 @@ def metrics(cluster: str | None, rules: bool) -> None:
     if rules:
         from importlib.resources import files
 
+        # The package's name depends on how raftdeck is installed.
         rules_file = files(f"{PREFIX}cluster.services.metrics") / "alerts.yml"
         click.echo(rules_file.read_bytes(), nl=False)
         return

@@ -55,6 +55,7 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     require_extra("web", "textual_serve")
     run_dir = find_run_dir(cluster)
     with LocalCluster(run_dir) as running:
+        # Admits only the users of this machine that `up --open-to` allows.
         user_guard = Guard(run_dir, running.spec.open_to)
     from dashboard.web.server import DeckServer
 
@@ -74,4 +75,4 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     server = DeckServer(run_dir, modes, tabs, user_guard)
     with listener:
         asyncio.run(server.run(listener, announce))
-    raise KeyboardInterrupt  # only a signal ends the server
+    raise KeyboardInterrupt  # only a signal ends the server, so exit as after Ctrl-C

@@ -28,8 +28,8 @@ READ_ONLY_REFUSED: Final = ALWAYS_REFUSED | {
 def show(run_dir: Path, mode: str) -> int:
     """Run the dashboard until the tab closes. Return the exit code.
 
-    A read-only tab gets no runner, so it cannot send the supervisor a fault or a mark. It also gets no data
-    directory, so its pages cannot read the files of nodes, and it draws entries without keys and values.
+    Unless `mode` is "faults", the tab is read-only: it cannot send commands to the supervisor, it gets no data
+    directory from which to read the files of nodes, and it shows log entries without their keys and values.
     """
     readonly = mode != "faults"
     look = look_of(data_dir=None if readonly else data_dir_of(run_dir))

@@ -41,6 +41,7 @@ class DemoData:
 
     def __init__(self, spec: ClusterSpec, *, keep: bool) -> None:
         self.stays = True
+        """Whether the data is kept when the block ends."""
         self._directory = spec.data_dir
         self._keep = keep
 
@@ -57,7 +58,7 @@ class DemoData:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Remove the data, or say where it is. The cluster has stopped by then."""
+        """Remove the data, or say where it stays. The cluster has already stopped."""
         if isinstance(error, KeyboardInterrupt):
             self.decide(needed=False)
         if not self._directory.exists():
@@ -156,6 +157,7 @@ def demo(**options: Any) -> int:
         if uses_dashboard:
             look = {name: options[name] for name in ("ascii_only", "light", "large")}
             code = _run_on_dashboard(spec, plan, seconds, keep=keep, **look)
+            # Keep the data after a failure, but not after a signal such as Ctrl-C.
             data.decide(needed=0 < code < SIGNALLED)
             return code
         summary = _run_headless(spec, plan, seconds)
@@ -171,7 +173,10 @@ def demo(**options: Any) -> int:
 def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
 ) -> tuple[ClusterSpec, DemoPlan]:
-    """Return the cluster to start and the data to write. Raises `CommandError` for a wrong option."""
+    """Return the spec of the cluster to start, and the plan of what to write. Raises `CommandError`.
+
+    `source` is `--input`; without it, the demo writes built-in data. `data` is the directory of `--data`.
+    """
     from cluster.common.files.paths import default_data_dir
     from cluster.emulator.load.workload import WorkloadError, read_input, standard_library
     from cluster.emulator.spec import ClusterSpec
@@ -224,6 +229,7 @@ def _write_and_verify(
     run = Demo(cluster, plan, log.say)
     writer = run.writer
     try:
+        # `play` injects the faults, and yields so that this loop can show the progress.
         for _ in run.play(seconds):
             if writer.done:  # reading the input has failed, which `finish` reports
                 break
@@ -262,6 +268,7 @@ def _run_on_dashboard(
     from dashboard.screen.live_tour import LiveTour
 
     note(f"starting {spec.nodes} nodes; data: {spec.data_dir}")
+    # LOG_POLICY has small log segments, so that the tour's extra load uses less disk space.
     with LocalCluster.launch(replace(spec, wal=LOG_POLICY)) as cluster:
         cluster.wait_ready()
         tour = LiveTour(cluster.run_dir, plan, seconds)
@@ -274,11 +281,11 @@ def _run_on_dashboard(
                 cluster.run_dir, tour=tour, leave_question=question, large=large
             ) as controller:
                 if spec.slow and not large:
-                    controller.turn_to("ring")
+                    controller.turn_to("ring")  # open the page of that name
                 code = run_app(controller, look)
         finally:
             tour.stop()
-    return code or _print_result(tour)
+    return code or _print_result(tour)  # a nonzero code of the dashboard takes precedence
 
 
 def _print_result(tour: LiveTour) -> int:
@@ -288,7 +295,7 @@ def _print_result(tour: LiveTour) -> int:
         raise tour.error
     if summary is None:
         note(f"stopped early: {tour.acked:,} puts acknowledged, not read back")
-        return int(Exit.HELD)
+        return int(Exit.HELD)  # 0: leaving early is not a failure
     for line in summary.lines():
         click.echo(line)
     return int(summary.verdict.exit_code)

@@ -1,4 +1,7 @@
-"""`raftdeck kv`: single operations on the replicated map."""
+"""`raftdeck kv`: single operations on the replicated key-value store.
+
+A *revision* numbers a change of the store, as in etcd. *Reserved* keys are those that raftdeck itself uses.
+"""
 
 import contextlib
 import os
@@ -30,6 +33,7 @@ KV_SCHEMA: Final = "raftdeck.kv/1"
 _CODES: Final = (
     "OK", "ABSENT", "CONFLICT", "SESSION_EXPIRED", "STALE", "BAD_OPERATION", "BATCH_ABORTED",
 )  # fmt: skip
+"""The names of the values of `Outcome.code`; 0 is OK."""
 SHOWN_MAX: Final = 100
 """Bytes of a value that are shown where it is one of many, or part of an error."""
 timeout_option: Final = click.option(
@@ -63,7 +67,7 @@ _revision: Final = click.option(
 
 
 def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int:
-    """Parse the hexadecimal id of a lease, which must fit into 64 bits with a sign; 0 if none is given."""
+    """Parse the hexadecimal id of a lease, which is a signed 64-bit integer; 0 if none is given."""
     if text is None:
         return 0
     with contextlib.suppress(ValueError):
@@ -130,6 +134,7 @@ def put(
     target = attach(cluster)
 
     def send_and_print(send: Callable[[], Outcome]) -> None:
+        """Call `send`, and print its outcome. With `--explain`, print the steps, as text even if it fails."""
         if not explain:
             _print_outcome("put", key_bytes, send(), as_json=as_json)
             return
@@ -146,6 +151,7 @@ def put(
                 "put", key_bytes, outcome, as_json=True, steps=[*explanation.documents()]
             )
 
+    # Only a `Store` can attach a lease. It raises an error on failure, so the outcome's code is 0 (OK).
     if lease:
         with store_of(target, timeout) as store:
             send_and_print(lambda: Outcome(0, store.do(Put(key_bytes, content, lease)).revision))
@@ -200,7 +206,7 @@ def cas(
     with _writer(attach(cluster), key_bytes, timeout, yes=yes) as client:
         outcome = client.cas(key_bytes, expected, content, timeout)
     _print_outcome("cas", key_bytes, outcome, as_json=as_json)
-    if outcome.code != 0:
+    if outcome.code != 0:  # 0 is OK
         reason = "absent"
         if _CODES[outcome.code] == "CONFLICT":
             reason = f"its value is {legible(outcome.detail, SHOWN_MAX)}"
@@ -240,10 +246,9 @@ def get(
     from node.kv.model import Select
 
     if prefix:
+        # Run `kv range --prefix KEY` with the other options of this command.
         context = click.get_current_context()
-        shared = {
-            key_bytes: value for key_bytes, value in context.params.items() if key_bytes != "key"
-        }
+        shared = {name: value for name, value in context.params.items() if name != "key"}
         whole_prefix = {"start": "", "end": "", "limit": 0, "prefix": key}
         context.invoke(range_, **shared | whole_prefix)
         return
@@ -314,6 +319,7 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
     reader = _reader(target, options["node"], options["mode"], local=options["local"])
     if options["revision"]:
         limit = min(options["limit"], 1 << 62)  # the request has 64 bits for it
+        # As in etcd, an empty key is not "unbounded" here: b"\0" is the lowest key.
         request = Select(start_key or b"\0", end_key or TO_THE_END, options["revision"], limit)
         items = _read_at_revision(target, request, options["timeout"], options["mode"], reader)
         _print_range(items, reader, as_json=options["as_json"])
@@ -342,12 +348,12 @@ for _command in (put, get, delete, range_, cas):
 
 
 def legible(content: bytes, bytes_max: int = sys.maxsize) -> str:
-    """Return bytes as text that cannot disturb a terminal: what is not printable is escaped."""
+    """Return bytes as text that is safe for a terminal: escaped where not printable, and cut after `bytes_max`."""
     return printable(content[:bytes_max], keep="\n\t") + ("…" if len(content) > bytes_max else "")
 
 
 def key_of(text: str) -> bytes:
-    """Return an argument as a key. Raises `CommandError` (usage)."""
+    """Encode an argument as a key. Raises `CommandError` if it is empty or too long."""
     from node.limits import KEY_BYTES_MAX
 
     key = os.fsencode(text)
@@ -366,6 +372,7 @@ def _value(text: str | None, path: Path | None) -> bytes:
         raise click.UsageError("give VALUE or --file, not both")
     if text is not None:
         return _within_limit(os.fsencode(text))
+    # Read one byte beyond the limit, which is enough to detect a value that is too large.
     if path is not None:
         with path.open("rb") as file:
             return _within_limit(file.read(VALUE_BYTES_MAX + 1))
@@ -394,7 +401,7 @@ def _reader(
 
     frame = cluster.frame()
     selection = select(node or "random", frame)
-    if node is None:
+    if node is None:  # --local alone reads from a random node, so say which
         note(f"read from n{selection.nodes[0]}")
     else:
         for text in selection.notes:
@@ -413,10 +420,10 @@ def _reader(
 
 @contextlib.contextmanager
 def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
-    """Yield a client whose errors become exit codes: 6 after a timeout, otherwise 1.
+    """Yield a client, and turn its errors into `CommandError`: NO_QUORUM after a timeout, otherwise FAILED.
 
-    For a read, `effect` tells the user what an error means, such as "nothing was read". For a write, the type of the error
-    says whether it may have been applied.
+    `effect` tells the user the consequence of an error, such as "nothing was read". Without it, the message says
+    whether the write may have been applied.
     """
     from cluster.client.types import ClientError, DefiniteError
 
@@ -436,10 +443,10 @@ def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
 def _writer(
     cluster: LocalCluster, key: bytes, timeout: float | None, *, yes: bool
 ) -> Iterator[Client]:
-    """Yield a client for one write to `key`, whose errors become exit codes as in `_client`.
+    """Yield a client for one write to `key`, and turn its errors into `CommandError` as `_client` does.
 
-    Before a reserved key is changed, its value is saved in a file. The user must confirm the change only on a terminal, so
-    that scripts can still make it.
+    If the key is reserved for raftdeck, first warn, ask for confirmation, and save the old value in a file.
+    It asks only on a terminal and without `yes`, so that scripts can still change the key.
     """
     from cluster.client.api import for_one_write
     from node.kv.reserved import is_reserved
@@ -467,7 +474,10 @@ def _writer(
 
 @contextlib.contextmanager
 def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> Iterator[Store]:
-    """Yield a `Store` whose errors become exit codes, as in `_client`."""
+    """Yield a `Store`, the client for revisions, transactions and leases, and turn its errors into `CommandError`.
+
+    The cluster must have one Raft group. `effect` tells the user the consequence of an error: "nothing was read".
+    """
     from cluster.client.core import NEEDS_ONE_GROUP
     from cluster.client.store import Store
     from cluster.emulator.local import outline_of
@@ -484,6 +494,7 @@ def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> 
         with _client(cluster, effect) as client:
             yield Store(client, timeout)
     except RefusedError as error:
+        # The message has etcd's wording, whose prefix means nothing to a user of this command.
         text = str(error).removeprefix("mvcc: ") + hints.get(error.why, "")
         raise CommandError(Exit.FAILED, text) from None
 
@@ -500,6 +511,7 @@ def _read_at_revision(
 
     from cluster.client.paging import items_of
 
+    # A request without an `end` is for a single key.
     effect = "not all keys were read" if request.end else "nothing was read"
     with store_of(cluster, timeout, effect) as store:
         yield from items_of(request, replace(store, mode=mode, node=node).do)
@@ -512,6 +524,7 @@ def _print_outcome(
     code = _CODES[outcome.code]
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}
+        # After a conflict, `detail` is the value that the key has.
         document |= _json_field("key", key) | _json_field("found", outcome.detail)
         print_json(document | {"revision": outcome.revision} | extra_fields)
         return
@@ -522,7 +535,7 @@ def _print_outcome(
 
 
 def item_json(item: KeyValue) -> dict[str, Any]:
-    """Return an item for JSON."""
+    """Return a key with its value, revisions and version as a JSON object."""
     return (
         _json_field("key", item.key)
         | _json_field("value", item.value)

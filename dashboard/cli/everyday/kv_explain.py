@@ -1,7 +1,8 @@
 """`raftdeck kv put --explain`: the steps of one write.
 
-Each node reports its copies of the write's log entry. A retry can create several. The times come from the trace records
-that nodes write while a client watches their messages.
+A *copy* is an entry with this put in one node's Raft log. A retry can create several. An `EntryFinder` asks the nodes
+for their copies. The times come from the trace records that nodes write while a client watches their messages.
+A *frame* is the status of the whole cluster at one moment; `before` is the frame from before the put.
 """
 
 import threading
@@ -35,7 +36,7 @@ _RECORD_KINDS: Final = ("sync", "commit", "apply")
 
 
 class Step(NamedTuple):
-    """One line of the explanation. `at_us` is None if the time is not known, and `node` for the client."""
+    """One line of the explanation. `at_us` is None if the time is unknown; `node` is None if no node took the step."""
 
     at_us: int | None
     node: int | None
@@ -45,7 +46,7 @@ class Step(NamedTuple):
 
 
 class Explanation:
-    """Follows one put."""
+    """Observes one put, and collects what the client and each node did with it."""
 
     def __init__(self, cluster: LocalCluster, key: bytes, value: bytes) -> None:
         self.steps: list[Step] = []
@@ -54,6 +55,7 @@ class Explanation:
         self._key = key
         self._value = value
         self._records: list[MessageRecord] = []
+        """The trace records of syncs, commits and applies in the key's Raft group since the put was sent."""
 
     def follow(self, put: Callable[[], Outcome]) -> Outcome:
         """Call `put` while a thread observes the nodes. `steps` is filled even if `put` raises an error."""
@@ -67,6 +69,7 @@ class Explanation:
             sent = Step(sent_us, None, "sent", f"put {shown(self._key)} = {shown(self._value)}")
 
             def collect(connection: LocalCluster) -> None:
+                """Take the new trace records, and ask the nodes for their copies again."""
                 new_records = [
                     record
                     for record in feed.take()
@@ -96,16 +99,16 @@ class Explanation:
             finally:
                 self.steps = [sent, Step(_now_us(), None, last_step, last_words)]
                 put_ended.set()
-                with suppress(CommandError):  # the supervisor's end must not hide the put's outcome
+                with suppress(CommandError):  # a lost supervisor must not hide the put's outcome
                     observer.result()
                     self._add_node_steps(finder, lambda: collect(cluster), before)
 
     def _add_node_steps(
         self, finder: EntryFinder, collect: Callable[[], None], before: ClusterFrame
     ) -> None:
-        """Add the steps of all nodes to the client's two, in the order of time."""
+        """Add the nodes' steps to the client's first and last step, and sort them by time; unknown times go last."""
         steps = self._wait_for_nodes(finder, collect, before)
-        if len(_applied_indexes(finder.copies)) > 1:
+        if len(_applied_indexes(finder.copies)) > 1:  # one put takes effect only once
             words = "another client has made the same put, so this one's entry is not known"
             steps = [Step(None, None, "unknown", words)]
         else:
@@ -115,9 +118,10 @@ class Explanation:
     def _wait_for_nodes(
         self, finder: EntryFinder, collect: Callable[[], None], before: ClusterFrame
     ) -> list[Step]:
-        """Return the nodes' steps once all have stored the entry, or after a short wait.
+        """Poll with `collect` until the entry is applied and all running nodes have stored it; return their steps.
 
-        The answer needs only a majority, so the other nodes may still be writing.
+        The put's answer needs only a majority, so the other nodes may still be writing. The wait also ends at a
+        deadline, or if the put failed and was not committed.
         """
         sent, ended = self.steps
         ended_us = ended.at_us or 0
@@ -130,9 +134,9 @@ class Explanation:
             time.sleep(POLL_S)
             collect()
             steps = list(steps_of(finder.copies, self._records, is_durable=is_durable))
-            timed = [step.step for step in steps if step.at_us is not None]
-            stored = timed.count("synced") + timed.count("written")
-            is_complete = "applied" in timed and stored >= len(running)
+            timed_steps = [step.step for step in steps if step.at_us is not None]
+            stored_count = timed_steps.count("synced") + timed_steps.count("written")
+            is_complete = "applied" in timed_steps and stored_count >= len(running)
             is_committed = any(step.step == "committed" for step in steps)
             is_lost = ended.step == "failed" and not is_committed
             if is_late or is_lost or is_complete:
@@ -166,7 +170,8 @@ def steps_of(
 ) -> Iterator[Step]:
     """Yield what the nodes did with the put: each one's append and sync, then the first commit and apply.
 
-    `copies` has each node's log entries with this put, and `records` the trace of its Raft group.
+    `copies` has each node's log entries with this put, and `records` the trace of its Raft group. After retries, the
+    steps describe the *deciding* entry, which gave the put its outcome. `is_durable` is false if nodes skip fsync.
     """
     deciding = _deciding_entry(copies)
     deciding_copies: dict[int, Copy] = {}
@@ -195,7 +200,7 @@ def steps_of(
 def _storage_steps(
     node: int, copy: Copy, remarks: str, records: Sequence[MessageRecord], *, is_durable: bool
 ) -> Iterator[Step]:
-    """Yield a node's append of an entry, and its sync if the entry has reached the WAL."""
+    """Yield a node's append of an entry, with `remarks` added, and its sync if the entry has reached the WAL."""
     entry = f"entry {copy.index} of term {copy.term}"
     if copy.position is None:
         yield Step(None, node, "appended", entry + remarks, copy)
@@ -205,6 +210,7 @@ def _storage_steps(
     if syncs := _records_of(records, "sync", {node: copy}):
         sync, _ = syncs[-1]  # an earlier sync of the same index was that of a discarded entry
         stored_us = sync.at_us
+        # The append has no trace record of its own, so use the time at which the sync began.
         appended_us = sync.at_us - sync.fields["took_us"]
     position = "{segment}:{byte}".format_map(place_document(copy.position))
     yield Step(appended_us, node, "appended", f"{entry}, at {position}{remarks}", copy)
@@ -251,7 +257,10 @@ def _records_of(
 def _first_step(
     records: Sequence[MessageRecord], kind: str, copies: Mapping[int, Copy], step: str, words: str
 ) -> Step:
-    """Return `step` for the node in `copies` that took it first. Without a trace record, its time is unknown."""
+    """Return the step named `step` for the node in `copies` that has the earliest trace record of this `kind`.
+
+    Without such a record, the time is unknown, and the node with the lowest number is named.
+    """
     matching = _records_of(records, kind, copies)
     if not matching:
         return Step(None, min(copies), step, words)
@@ -264,6 +273,7 @@ def _without_entry(finder: EntryFinder, before: ClusterFrame, now: ClusterFrame)
     earlier_processes = {member.node: member.process for member in before.nodes}
     for member in now.nodes:
         node = member.node
+        # A node that has sent its status (`snapshot`) without this group is not a member of it.
         is_outside_group = member.snapshot and not member.group(finder.group)
         if finder.copies.get(node) or is_outside_group:
             continue
@@ -274,7 +284,7 @@ def _without_entry(finder: EntryFinder, before: ClusterFrame, now: ClusterFrame)
             and member.process.state == earlier.state
             and member.process.starts == earlier.starts
         )
-        if node in finder.searched:
+        if node in finder.searched:  # it has searched its whole log
             yield Step(None, node, "missing", "it is not in its log")
         elif was_down_throughout:
             yield Step(None, node, "missing", "the node does not run")

@@ -1,4 +1,4 @@
-"""`raftdeck kv txn|watch|compact|lease|lock`: the verbs that work on revisions and leases."""
+"""`raftdeck kv txn|watch|compact|lease|lock`: the commands that work on revisions and leases, as in etcd."""
 
 import contextlib
 import json
@@ -61,7 +61,7 @@ def _send(request: model.Write | model.Read, options: dict[str, Any]) -> StoreRe
 
 
 def _print_result(options: dict[str, Any], text: str, **document: object) -> None:
-    """Print the result of a verb: `text` unless it is empty, or with `--json` the fields in `document`."""
+    """Print the result of a command: `text` unless it is empty, or with `--json` the fields in `document`."""
     if options["as_json"]:
         print_json({"schema": KV_SCHEMA, "op": click.get_current_context().info_name, **document})
     elif text:
@@ -154,7 +154,7 @@ def _parse_operand(word: str, field: model.Field) -> bytes | int:
 
 
 def _parse_step(text: str) -> Step:
-    """Parse a step of `--then` or `--else`, such as `put owner me`."""
+    """Parse a step of `--then` or `--else`, such as `put owner me`. A range with the end b"" is a single key."""
     with contextlib.suppress(ValueError):  # a quote is not closed
         match shlex.split(text):
             case ["get", "--prefix", prefix] | ["get", prefix, "--prefix"]:
@@ -183,6 +183,7 @@ def _parse_step(text: str) -> Step:
 @_common_options
 def compact(revision: int, **options: Any) -> None:
     """Discard the history before REVISION. The keys stay."""
+    # The limit keeps the number within the 64 bits that the request has for it.
     result = _send(model.Compact(min(revision, 1 << 62)), options)
     _print_result(
         options, f"the history begins at {revision}", oldest=revision, revision=result.revision
@@ -220,11 +221,12 @@ def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None
     with store_of(attach(options["cluster"]), options["timeout"], "the watch has ended") as store:
         for result in _watch_through_outages(store, key_range, options["revision"] or 0):
             for event in result.events:
+                # The item of a delete event has the version 0.
                 kind = "put" if event.item.version else "delete"
                 if options["only"] in (None, kind):
                     _print_event(event.item.mod_revision, kind, event, options)
                     printed += 1
-                    if printed == options["most"]:
+                    if printed == options["most"]:  # the value of --count
                         return
             if options["progress"] and time.monotonic() > last_progress_s + PROGRESS_S:
                 # Report only a revision whose events have all been delivered.
@@ -236,11 +238,14 @@ def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None
 def _watch_through_outages(
     store: Store, keys: tuple[bytes, bytes], revision: int
 ) -> Iterator[StoreResult]:
-    """Yield the results of a watch. While the cluster has no quorum, retry from the next revision."""
+    """Yield the results of a watch on the range `keys`, from `revision` on (0: from now).
+
+    While the cluster has no quorum, retry from the first revision that has not been delivered.
+    """
     while True:
         try:
             for result in store.watch(*keys, revision):
-                revision = result.next_event[0]
+                revision = result.next_event[0]  # the next revision to deliver
                 yield result
         except NoQuorumError:
             if not revision:  # the watch has not begun, so there is nothing to continue
@@ -350,7 +355,7 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
     Exits as COMMAND does, or with 1 if the lease has ended. Then COMMAND gets SIGTERM.
     """
     lost = threading.Event()
-    check_scripts(command)
+    check_scripts(command)  # refuse a script that cannot start before waiting for the lock
     with (
         store_of(attach(options["cluster"]), options["timeout"]) as store,
         store.lease(ttl, lost.set) as own_lease,
@@ -372,9 +377,10 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
 
 
 def _run_until(lost: threading.Event, command: Sequence[str], token: int) -> int:
-    """Run a command with the fencing token, and stop it if the lease is `lost`. Return its exit code as a shell would."""
+    """Run a command with the fencing token, and stop it once `lost` is set. Return its exit code as a shell does."""
     with file_errors(command[0], Exit.USAGE):
         process = subprocess.Popen(command, env=os.environ | {"RAFTDECK_LOCK_TOKEN": str(token)})
+    # Forward a hangup. If it ended this process, the command could continue without the lock.
     previous_handler = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
     try:
         while process.poll() is None and not lost.wait(0.02):

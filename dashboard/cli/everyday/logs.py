@@ -72,6 +72,7 @@ def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
     except CommandError as error:
         data_dir = data_dir_named(cluster) if cluster else None
         spec = load_spec(data_dir) if data_dir else None
+        # Continue only for a cluster that is stopped, and whose data directory still exists.
         if spec is None or error.exit_code is not Exit.NO_CLUSTER:
             raise
         nodes = _select_stopped(spec, selector)
@@ -87,6 +88,7 @@ def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
 def _select_stopped(spec: ClusterSpec, selector: str) -> list[int]:
     """Return the selected nodes of a stopped cluster. They have no roles, so only a name or "all" can select them."""
     by_name = {spec.names(node): node for node in sorted(spec.node_ids, key=spec.names.digit)}
+    # Where names begin at n0, the node with the highest internal number is shown as n0. Accept both.
     name = spec.names.renamed(selector)
     if name == "all":
         return list(by_name.values())
@@ -104,11 +106,11 @@ def _print(name: str, name_width: int, lines: list[bytes]) -> None:
 
 
 def _last_lines(file: BinaryIO, count: int) -> list[bytes]:
-    """Return the last lines, and leave the file at its end."""
+    """Return up to `count` lines from the last `TAIL_BYTES_MAX` bytes, and leave the file at its end."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - TAIL_BYTES_MAX))
     lines = file.read().splitlines()
-    return lines[-count:] if count else []
+    return lines[-count:] if count else []  # [-0:] would be all lines
 
 
 def _new_lines(file: BinaryIO) -> list[bytes]:

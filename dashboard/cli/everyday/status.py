@@ -2,6 +2,9 @@
 
 With `--watch --plain`, or without a terminal, it prints the lines of `raftdeck replay` as they happen.
 Otherwise it prints the main screen once a second.
+
+A *frame* is the status of the whole cluster at one moment. *Gateways* serve etcd's or Kafka's API on each node.
+*Services*, such as the schema registry, have one address for the whole cluster.
 """
 
 import os
@@ -82,7 +85,7 @@ def status(
     try:
         frame = target.frame() if conditions is None else target.wait_for(conditions, timeout)
     except CommandError as error:
-        if error.exit_code is not Exit.NO_QUORUM:
+        if error.exit_code is not Exit.NO_QUORUM:  # the code of a --wait that timed out
             raise
         wait_error = error  # raised after the status is printed, which shows what is missing
         frame = target.frame()
@@ -100,11 +103,11 @@ def status(
 
 
 def _gateway_fields(cluster: LocalCluster) -> dict[str, object]:
-    """Return the JSON fields for the gateways: their mode, the users that they refused, and their health."""
+    """Return the JSON fields for the gateways' failover timing, the refused local users, and the services' health."""
     from cluster.common.files.refusals import read_refusals
     from cluster.emulator.local import outline_of
 
-    outline = outline_of(cluster)
+    outline = outline_of(cluster)  # a few settings, much faster to load than `cluster.spec`
     fields: dict[str, object] = {
         "realistic": outline.has_gateway and outline.realistic,
         "failover_ms": outline.failover_ms,
@@ -118,11 +121,11 @@ def _gateway_fields(cluster: LocalCluster) -> dict[str, object]:
 
 
 def _note_gateways(cluster: LocalCluster, frame: ClusterFrame) -> None:
-    """Print the timers and the health of the gateways, and the users that they refused."""
+    """Print on stderr the gateways' timeouts, the services' health, and the local users that a port has refused."""
     from cluster.common.files.refusals import describe_refusals, read_refusals
     from cluster.emulator.local import outline_of
 
-    outline = outline_of(cluster)
+    outline = outline_of(cluster)  # a few settings, much faster to load than `cluster.spec`
     if outline.has_gateway:
         note(f"timers: {_gateway_timers(cluster.spec, frame)}")
     if outline.services:
@@ -145,20 +148,20 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     from cluster.emulator.status.symbols import in_ascii
     from cluster.emulator.status.tables import aligned, status_table
 
-    printable = in_ascii if ascii_only else str
+    to_charset = in_ascii if ascii_only else str
     width = _terminal_size().columns if sys.stdout.isatty() else None
-    click.echo(printable(status_table(frame, group, width)))
+    click.echo(to_charset(status_table(frame, group, width)))
     partitions = [partition for partition in kafka.partitions(frame) if not partition.is_internal]
     if partitions:
         headings = [column.upper() for column in kafka.COLUMNS]
         rows = [kafka.cells(frame, partition) for partition in partitions]
-        click.echo(printable("\n" + aligned(headings, rows, frozenset({"EPOCH"}))))
-    if kafka.is_real(frame):
-        note(printable(kafka.summary(frame)))
-    note(printable("\n".join(_summary_lines(frame, group))))
+        click.echo(to_charset("\n" + aligned(headings, rows, frozenset({"EPOCH"}))))
+    if kafka.is_real(frame):  # the nodes are real Kafka brokers
+        note(to_charset(kafka.summary(frame)))
+    note(to_charset("\n".join(_summary_lines(frame, group))))
     for fault in frame.faults:
         if fault.left_ms is not None:
-            note(printable(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
+            note(to_charset(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
 
 
 def _summary_lines(frame: ClusterFrame, group: int) -> list[str]:
@@ -170,7 +173,7 @@ def _summary_lines(frame: ClusterFrame, group: int) -> list[str]:
     lines = [headline(frame, group), *troubles(frame), *without_sequencer(frame)]
     lines += knob_lines(frame.knobs, frame.load, frame.kind, commit_delay_note(frame))
     lines += figure_lines(frame, group)
-    lines += return_lines(frame)
+    lines += return_lines(frame)  # nodes that are catching up, or have just done so
     if frame.emulation:
         from cluster.emulator.status.hardware import hardware_lines
 
@@ -193,7 +196,7 @@ def _gateway_timers(spec: ClusterSpec, frame: ClusterFrame) -> str:
 
 
 def _terminal_size() -> os.terminal_size:
-    import shutil  # it loads three compression libraries
+    import shutil  # imported late, because it loads three compression libraries
 
     return shutil.get_terminal_size()
 
@@ -206,6 +209,7 @@ def _derived_fields(frame: ClusterFrame, group: int) -> dict[str, Any]:
     from cluster.emulator.status.parts import leaders_by_part
     from cluster.emulator.status.readiness import spare_nodes
 
+    # An obstacle is what keeps a running node from voting or storing entries.
     obstacles = ((member.node, frame.obstacle(member.node, group)) for member in frame.nodes)
     emulated = {}
     if frame.emulation:
@@ -222,9 +226,12 @@ def _derived_fields(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "obstacles": [
             {"node": node, "reason": reason.value} for node, reason in obstacles if reason
         ],
+        # How many more nodes may fail while the group keeps a quorum and a possible leader.
         "may_fail": max(0, spare_nodes(frame, group)) if frame.kind.runs_raft else None,
         "lags": [asdict(lag) for member in frame.nodes if (lag := frame.lag(member.node, group))],
+        # Running nodes whose status is overdue.
         "late": frame.late(group),
+        # Each node's current or last catch-up.
         "returns": [member.way_back.document() for member in frame.nodes if member.way_back],
         "stopped_logs": stopped(frame),
     }
@@ -243,7 +250,7 @@ def _watch(
         raise CommandError(Exit.USAGE, "--watch cannot be used with --json")
     run_dir = find_run_dir(cluster)
     refuse_other_version(run_dir)
-    source = LiveSource(run_dir, back_ms=0)
+    source = LiveSource(run_dir, back_ms=0)  # no past frames are needed
     try:
         plain_lines = plain_lines or not sys.stdout.isatty()
         _follow(source, group, plain_lines=plain_lines, ascii_only=ascii_only)
@@ -264,15 +271,16 @@ def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: b
     else:
         width, height = _terminal_size()
         theme = "" if os.environ.get("NO_COLOR") else "dark"
+        # `Film` draws a frame as text. The last row stays free for the final newline, or the screen would scroll.
         film = Film(Size(width, height - 1), theme=theme, group=group, ascii_only=ascii_only)
         for frame in _new_frames(source):
             click.echo(CLEAR + film(frame))
             time.sleep(1 - POLL_S)
-    note(source.problem or "")
+    note(source.problem or "")  # says why the frames have ended
 
 
 def _new_frames(source: FrameSource) -> Iterator[ClusterFrame]:
-    """Yield each new frame of the cluster, until the source reports a problem."""
+    """Yield the newest frame whenever it changes, until the source has a problem, such as a stopped cluster."""
     last_sequence = 0
     while source.problem is None:
         frame = source.latest()

@@ -1,4 +1,7 @@
-"""`raftdeck ls` and `rm`: list clusters and remove them."""
+"""`raftdeck ls` and `rm`: list clusters and remove them.
+
+A cluster's `holder` is the supervisor process that holds the lock of its data directory; None if it is stopped.
+"""
 
 import time
 from typing import TYPE_CHECKING, Any
@@ -52,7 +55,7 @@ def ls(every: bool, as_json: bool) -> None:
 
 
 def _table(clusters: list[StoredCluster]) -> str:
-    """Return the table of `ls`, with a row for each cluster."""
+    """Return the table of `ls`, with a row for each cluster and the sizes aligned to the right."""
     from cluster.emulator.status.tables import aligned
 
     rows = [
@@ -123,7 +126,7 @@ def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> 
 
 
 def _confirm(clusters: list[StoredCluster]) -> None:
-    """List the clusters, and ask the user to confirm their removal. Raises `CommandError` otherwise."""
+    """List the clusters, and ask the user to confirm their removal. Raises `CommandError` without a confirmation."""
     lines = (
         f"{cluster.name}: {cluster.disk_bytes / 1e6:,.1f} MB in {cluster.data_dir}"
         for cluster in clusters

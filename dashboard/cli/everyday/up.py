@@ -1,4 +1,9 @@
-"""`raftdeck up` and `raftdeck down`: start and stop a cluster."""
+"""`raftdeck up` and `raftdeck down`: start and stop a cluster.
+
+The *supervisor* is the process that starts and watches the nodes. Its *run directory* exists only while the cluster
+runs; the *data directory* stays. A *spec* is a cluster's configuration, and a *frame* is its status at one moment.
+A *recipe* says how to run a real server (`--server`), and may divide its nodes into *parts*.
+"""
 
 import contextlib
 import threading
@@ -146,6 +151,7 @@ def up(
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
     server = own_client.take_for_load(settings, servers.take_server(settings))
     program = guests.take_program(settings) or server
+    # `server` is the nodes' program, and `server.server` its recipe, which gives the default name.
     if server and server.server and settings["name"] is None and settings["data"] is None:
         settings["name"] = server.server.name
     if record is not None:
@@ -159,7 +165,7 @@ def up(
         for warning in spec.idle_settings():
             note(f"warning: {warning}")
     began = time.monotonic()
-    # With --detach too, the cluster ends with this process until the command has announced it.
+    # Even with --detach, the cluster ends with this process until `_hand_over` detaches it.
     cluster = _launch(spec, program)
     with contextlib.closing(cluster):
         try:
@@ -197,12 +203,12 @@ def _hand_over(
 ) -> None:
     """For `--detach`: announce a cluster, and leave it running.
 
-    Ctrl-C during the announcement still stops the cluster. An error of stdout does not.
+    Ctrl-C during the announcement still stops the cluster. After an error in writing to stdout, it keeps running.
     """
     try:
         _announce(cluster, frame, ready_s, as_json=as_json)
         for event in frame.events:  # without --detach, `_watch` prints these
-            if event.kind == "doubt":
+            if event.kind == "doubt":  # the kind of the supervisor's warnings
                 note(f"warning: {event.text}")
     except KeyboardInterrupt as error:
         _give_up(cluster, error)
@@ -226,6 +232,7 @@ def _warn_of_settings(spec: ClusterSpec) -> None:
         if warning := timer_warning(spec.timers_at(slow=False), spec.hardware):
             note(f"warning: {warning}")
         return
+    # raftdeck does not set the timers of other programs, so compare with etcd's default timeout.
     needed_ms = fitting_timers(spec.hardware).election_ms_min
     if needed_ms > ETCD_ELECTION_MS:
         note(
@@ -251,17 +258,19 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
         data_dir = default_data_dir(given.get("name", DEFAULT_NAME))
     undo_interrupted_recovery(data_dir)
     stored = load_spec(data_dir)
+    # Undo the longer timers that an earlier start chose for its emulated hardware, which may change now.
     base = (
         unfitted_spec(stored) if stored else ClusterSpec(given.get("name", DEFAULT_NAME), data_dir)
     )
     if given.get("guests"):
-        # A user's nodes count from n0, which internally has the highest number. So first find the
-        # number of nodes, which --regions may set, and then translate n0 in the settings.
+        # The nodes of --bin count from n0, which internally has the highest number. So first find the number
+        # of nodes, which --regions may set (n1 stands in for n0 meanwhile), and then translate n0 in the settings.
         nodes = with_hardware(with_zero_as(given, 1), stored).get("nodes", base.nodes)
         given = with_zero_as(given, nodes)
     given = with_hardware(given, stored)
     policy_fields = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy_fields)}
+    # Once the user has chosen election timeouts, later starts do not adapt them either.
     changes["keeps_timers"] = base.keeps_timers or names_timeouts(given)
     spec = replace(base, **with_fitting_timers(changes, base))
     require_extras(spec)  # before the launch, so that an installation does not count as start time
@@ -273,7 +282,7 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
 
 
 def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> SyncPolicy:
-    """Return the WAL policy of `base`, changed by the text of `--wal` and then by single fields.
+    """Return the WAL policy of `base`, changed first by `text` (the value of `--wal`), then by the fields in `changes`.
 
     Raises `CommandError` if the fields contradict each other.
     """
@@ -320,7 +329,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
 def _up_document(
     cluster: LocalCluster, frame: ClusterFrame, down_nodes: list[int], ready_s: float
 ) -> dict[str, object]:
-    """Return a cluster that has become ready, for `up --json`."""
+    """Return the JSON document that `up --json` prints once the cluster is ready."""
     spec = cluster.spec
     service_urls = {
         str(service): cluster.service_url(service) if service in spec.services else None
@@ -355,11 +364,11 @@ def _state_phrase(spec: ClusterSpec, frame: ClusterFrame) -> str:
 
     leader = frame.leader()
     leads = f"{spec.names(leader)} leads" if leader else ""
-    if spec.parts or spec.server:
+    if spec.parts or spec.server:  # a real server
         running = f"running {title_of(frame)}"
         leaders = leaders_line(frame) if spec.parts else leads
         return f"{running}, {leaders}" if leaders else running
-    if not spec.kind.runs_raft:
+    if not spec.kind.runs_raft:  # the user's own program
         return f"the workload is {spec.workload}" if spec.workload else "no workload"
     if leads:
         return leads
@@ -367,7 +376,7 @@ def _state_phrase(spec: ClusterSpec, frame: ClusterFrame) -> str:
 
 
 def _print_hosts(spec: ClusterSpec, frame: ClusterFrame) -> None:
-    """With `--on`, print the nodes of each host. Warn of a host without which no majority is left."""
+    """With `--on`, print the nodes of each host. Warn if the failure of one host would leave no majority."""
     hosts = {member.process.host for member in frame.nodes if member.process.host}
     for host in sorted(hosts):
         names = [spec.names(member.node) for member in frame.nodes if member.process.host == host]
@@ -378,7 +387,7 @@ def _print_hosts(spec: ClusterSpec, frame: ClusterFrame) -> None:
 
 
 def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
-    """Return each node's address for each API. A recipe without an API has the names of its ports instead."""
+    """Return the addresses by API and node. For a real server without a known API, the keys are its port names."""
     spec = cluster.spec
     if spec.server and not spec.apis:
         from cluster.kinds.server.layout import every_address
@@ -388,11 +397,11 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
 
 
 def _give_up(cluster: LocalCluster, error: BaseException) -> None:
-    """Stop a cluster whose `up` failed or was interrupted. After Ctrl-C, name its data and end the command."""
+    """Stop a cluster whose `up` failed or was interrupted. After Ctrl-C, also print its data directory and exit."""
     interrupted = isinstance(error, KeyboardInterrupt)
     if interrupted:
         note("stopping …")
-    # The first error is the one that matters.
+    # An error while stopping must not hide `error`.
     with contextlib.suppress(CommandError), progress.showing(*progress.steps_of("down")):
         cluster.down(reason=f"raftdeck up {'was interrupted' if interrupted else 'failed'}")
     if interrupted:
@@ -401,7 +410,7 @@ def _give_up(cluster: LocalCluster, error: BaseException) -> None:
 
 
 def _watch(cluster: LocalCluster) -> None:
-    """Show events until the cluster ends."""
+    """Print the cluster's events until its supervisor exits. Raises `CommandError` if the supervisor was killed."""
     from node.system.processes import Process
 
     note("Ctrl-C ends the cluster; its data stays.")
@@ -423,6 +432,7 @@ def _check_clean_exit(cluster: LocalCluster) -> None:
     """If the supervisor was killed, remove its run directory and raise `CommandError`."""
     from cluster.emulator.local import remove_leftovers
 
+    # A supervisor that exits cleanly removes its run directory itself.
     if cluster.run_dir.name in remove_leftovers():
         raise CommandError(
             Exit.UNFIT,
@@ -449,17 +459,18 @@ def down(cluster: str | None, as_json: bool) -> None:
     )
 
     removed = remove_leftovers()
+    # Given a data directory, find the supervisor through the lock there, which needs no run directory.
     if cluster and names_directory(cluster) and (holder := end_cluster_of(Path(cluster), _DOWN)):
         _say_down(holder.name, holder.data_dir, as_json=as_json)
         return
     try:
         run_dir = find_run_dir(cluster)
         target = attach(str(cluster) if cluster else None)
-    except OtherVersionError:
+    except OtherVersionError:  # a supervisor of another version can still be stopped by a signal
         holder = end_cluster_in(find_run_dir(cluster), _DOWN)
         _say_down(holder.name, holder.data_dir, as_json=as_json)
         return
-    except CommandError as error:
+    except CommandError as error:  # no supervisor to connect to
         if holder := _end_without_run_dir(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)
             return
@@ -484,6 +495,7 @@ def _nothing_to_stop(cluster: str | None) -> str:
     from cluster.common.files.paths import list_runs
     from cluster.emulator.local import data_dir_named
 
+    # Another cluster runs, so "nothing to stop" would be wrong.
     if cluster is None and any(run.alive for run in list_runs()):
         return ""
     data_dirs = [data_dir_named(cluster)] if cluster else [path for _, path in known_clusters()]
@@ -493,7 +505,10 @@ def _nothing_to_stop(cluster: str | None) -> str:
 
 
 def _end_without_run_dir(name: str | None) -> Holder | None:
-    """Stop a running cluster whose run directory was deleted. Return its lock's holder; None if there is no such cluster."""
+    """Stop a running cluster whose run directory was deleted, and return its supervisor.
+
+    Returns None unless exactly one running cluster matches `name`. A `name` of None matches every cluster.
+    """
     from cluster.common.files.known import known_clusters
     from cluster.common.files.paths import holder_of_data
     from cluster.emulator.local import end_cluster_of
