@@ -1,4 +1,9 @@
-"""`raftdeck snapshot save|restore|status` and `raftdeck recover`."""
+"""`raftdeck snapshot save|restore|status` and `raftdeck recover`.
+
+A backup has the keys of each Raft group, the records of the distributed logs, and the archive (the Parquet copy of
+those records). Its *manifest* has the totals of the distributed logs, and the *losses*: the data that was not kept.
+`WatchedFilesystem` shows the progress of a command. `Exit.HELD` is the exit code 0.
+"""
 
 import shlex
 import time
@@ -128,6 +133,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     revisions = f"revision {totals[0].revision:,}"
     if len(totals) > 1:
         revisions = f"{len(totals)} groups, revisions {', '.join(f'{group.revision:,}' for group in totals)}"
+    # The distributed logs keep their metadata as keys, so the count includes keys that the user has not written.
     remark = " (with those of the logs)" if manifest.totals else ""
     click.echo(f"{counted(keys, 'key')}{remark}, {revisions}")
     _print_logs(manifest, manifest.losses)
@@ -197,7 +203,10 @@ def _print_new_cluster(
     as_json: bool,
     **extra_fields: Any,
 ) -> None:
-    """Print the new cluster and how to start it. `action` is "restored" or "recovered"."""
+    """Print a cluster that was made from a backup or by a recovery, and how to start it.
+
+    `action` is "restored" or "recovered". `extra_fields` appear only in the JSON output.
+    """
     from cluster.common.files.paths import default_data_dir
 
     if as_json:
@@ -259,35 +268,38 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     fs = WatchedFilesystem("recovering")
     with ExitStack() as opened:
         fs.phase("reading what is left")
-        lost = opened.enter_context(LostCluster(data_dir, fs))
-        members = lost.spec.node_ids
-        if lost.has_quorum:
+        lost_cluster = opened.enter_context(LostCluster(data_dir, fs))
+        members = lost_cluster.spec.node_ids
+        if lost_cluster.has_quorum:
             raise CommandError(
                 Exit.FAILED,
-                f"{len(lost.able)} of {len(members)} nodes can start, so no recovery is needed:"
+                f"{len(lost_cluster.able)} of {len(members)} nodes can start, so no recovery is needed:"
                 f" raftdeck up --most --data {shlex.quote(str(data_dir))}",
             )
-        count = len(lost.spec.wanted_voters) if nodes is None else nodes
-        losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, data_dir, count))
-        keys = lost.keys
-        _warn_about_recovery(lost)
+        node_count = len(lost_cluster.spec.wanted_voters) if nodes is None else nodes
+        losses = losses_of(
+            lost_cluster,
+            new_cluster(lost_cluster.spec, lost_cluster.spec.name, data_dir, node_count),
+        )
+        kept_keys = lost_cluster.keys
+        _warn_about_recovery(lost_cluster)
         if not yes:
             for loss in losses:
                 note(printable(f"will not be kept: {loss.text}"))
             question = "Discard these writes, and create a new cluster?"
             confirm_removal(question, verb="recover", done="changed")
-        old_data_dir = lost.recover(count, show=fs.phase)
+        old_data_dir = lost_cluster.recover(node_count, show=fs.phase)
         new_spec = load_spec(data_dir)
     assert new_spec is not None, "it was just made"
-    survivors = [node.node for node in lost.nodes if node.log is not None]
+    survivors = [node.node for node in lost_cluster.nodes if node.log is not None]
     _print_new_cluster(
         new_spec,
         "recovered",
-        lost.logs.manifest,
-        losses if yes or as_json else [],  # they were listed before the question
+        lost_cluster.logs.manifest,
+        losses if yes or as_json else [],  # otherwise they were listed above
         as_json=as_json,
         left=survivors,
-        groups=[asdict(group) for group in keys],
+        groups=[asdict(group) for group in kept_keys],
         old_data_dir=str(old_data_dir),
     )
     note("Writes that only the lost nodes had are lost. Tell the users of this cluster.")
@@ -305,6 +317,7 @@ def _warn_about_recovery(lost: LostCluster) -> None:
         last_ran = log_end = "–"
         if survivor.log is not None:
             last_ran = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(survivor.written_unix_s))
+            # With one Raft group (number 0), show its last entry. With several, count the node's latest logs.
             end = survivor.ends[0]
             log_end = f"term {end.term}, index {end.index:,}"
             if groups > 1:
@@ -331,7 +344,10 @@ def _warn_about_recovery(lost: LostCluster) -> None:
 
 
 def _keys_text(kept: KeptKeys, group_suffix: str) -> str:
-    """Say up to which revision a group's keys are recovered, and from which one on they are uncertain."""
+    """Say up to which revision a group's keys are recovered, and which of those revisions are uncertain.
+
+    A revision is uncertain if a later leader may have replaced its entry. `group_suffix` is " of group N", or empty.
+    """
     text = f"keys{group_suffix}: recovered up to revision {kept.revision:,}"
     if kept.unsure_from > kept.revision:
         return text

@@ -1,4 +1,13 @@
-"""`raftdeck wal`: looks into the log of a node, and repairs it. No cluster is needed."""
+"""`raftdeck wal`: inspects and repairs a write-ahead log. No cluster is needed.
+
+A log is a directory of *segment* files, which hold checksummed records (*frames*). A *spare* is a file that is kept
+for use as a later segment. A *torn tail* is a last write that a crash left incomplete; it is not damage.
+A *node's log* has the entries of its Raft groups. A *log of open_wal* (a "plain" log) belongs to a program that uses
+the library function `open_wal`, and has one sequence of records.
+
+Each command builds a *document*, which is its JSON output, and makes its text output from that document.
+`Exit.HELD` is the exit code 0.
+"""
 
 import shutil
 from collections.abc import Iterator, Mapping
@@ -72,30 +81,38 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     """
     directory = log_directory(directory)
     fs = WatchedFilesystem("verifying")
-    owner = ask_owner([directory])
-    recorded = recorded_end(directory)
+    # Get the durable positions before reading the log, so that they are never newer than the files.
+    cluster_status = ask_owner([directory])
+    recorded_durable_end = recorded_end(directory)
     checksum_choice = checksum.only_reference() if reference else nullcontext()
     with as_command_errors(directory), checksum_choice:
-        implementation = {"checksum": checksum.active()}
+        checksum_field = {"checksum": checksum.active()}
         try:
-            found = check_log(fs, directory, owner.stored_end(directory) if owner else 0)
+            found = check_log(
+                fs, directory, cluster_status.stored_end(directory) if cluster_status else 0
+            )
         except (CorruptLogError, IdentityMismatchError) as error:
-            damage = _damage_document(directory, error) | implementation
+            damage = _damage_document(directory, error) | checksum_field
             if is_plain(fs, directory):
                 damage["next"] = (
                     '"raftdeck wal repair --dry-run" shows whether live records are lost'
                 )
             print_document(damage, _damage_lines, as_json=as_json)
             return int(Exit.FAILED)
-    document = _intact_document(found) | implementation
-    if found.end < recorded:
-        document["was_durable_to"] = place_document(recorded)
+    document = _intact_document(found) | checksum_field
+    # A valid log can be shorter than it once was: it may be an older copy, or a repaired log.
+    if found.end < recorded_durable_end:
+        document["was_durable_to"] = place_document(recorded_durable_end)
     print_document(document, _intact_lines, as_json=as_json)
     return int(Exit.HELD)
 
 
 def _damage_document(directory: str, error: CorruptLogError | IdentityMismatchError) -> Document:
-    """Return the JSON output of `wal verify` for a damaged log."""
+    """Return the JSON output of `wal verify` for a damaged log.
+
+    `stored` and `computed` are the two checksums that differ. `evidence` is the position of later data, which shows
+    that the damaged frame was once durable. A field that does not apply is None.
+    """
     damage: Document = dict.fromkeys(("reason", "stored", "computed", "at", "evidence"))
     if isinstance(error, IdentityMismatchError):
         damage["reason"] = str(error)
@@ -154,16 +171,21 @@ def _intact_document(found: Recovered) -> Document:
 
 
 def _records_document(found: Recovered) -> Document:
-    """Return the index range of a log of open_wal, and the ranges that a repair lost. Empty for a node's log."""
+    """Return the JSON fields "records" (the index range) and "lost" (the ranges that a repair lost).
+
+    Only a log of open_wal has these fields, so the result is empty for a node's log.
+    """
     if (bounds := bounds_of(found)) is None:
         return {}
     trimmed_index, last_index = bounds
     first_index = trimmed_index + 1
     lost = []
+    # A log of open_wal stores all its records in the one group `GROUP`.
     for batch in (found.groups.get(GROUP) or GroupLog()).batches:
         is_lost = batch.size == 0  # a repair writes an empty batch in place of lost records
         if is_lost and batch.last_index >= first_index:
             lost.append({"first": max(first_index, batch.base_index), "last": batch.last_index})
+            # If the oldest records are lost, the readable range begins after them.
             if batch.base_index <= first_index:
                 first_index = batch.last_index + 1
     return {"records": {"first": first_index, "last": last_index}, "lost": lost}
@@ -288,6 +310,7 @@ def _stat_lines(document: Document) -> Iterator[str]:
     if not records:
         for group in document["groups"]:
             vote = f"vote for {NUMBERED(group['vote'])}" if group["vote"] else "no vote"
+            # Compaction has removed the entries up to the "released" index.
             first = group["released"] + 1
             last = group["last"]
             entries = f"entries {first} to {last}" if first <= last else f"no entries after {last}"
@@ -329,6 +352,7 @@ def repair_command(
         if not outcome.damage:
             _refuse_damaged_end(directory)
     if outcome.damage and not dry_run:
+        # The repair has built the new log in this directory, and has moved its files into place.
         shutil.rmtree(f"{directory}.repaired", ignore_errors=True)
     document = {"schema": "raftdeck.wal.repair/1", "directory": directory, "dry_run": dry_run}
     print_document(document | asdict(outcome), _repair_lines, as_json=as_json)
@@ -336,14 +360,14 @@ def repair_command(
 
 
 def _refuse_damaged_end(directory: str) -> None:
-    """Raise `CommandError` if the last durable frame is invalid.
+    """Raise `CommandError` if the log ends with an invalid frame that its node had recorded as durable.
 
-    A repair takes such a frame for a torn tail, so it would call the log intact.
+    A repair mistakes such a frame for a torn tail, so it would call the log intact.
     """
     if not recorded_end(directory):
-        return
+        return  # without a recorded durable end, damage cannot be told from a torn tail
     try:
-        check_log(OsFilesystem(), directory, 0)
+        check_log(OsFilesystem(), directory, 0)  # 0: no durable position from a running node
     except CorruptLogError as error:
         raise CommandError(
             Exit.FAILED,
@@ -356,9 +380,10 @@ def _dry_repair(fs: WatchedFilesystem, directory: str, *, keep_later: bool) -> R
     """Return what a repair would keep and lose, without changing any file."""
     outcome = Repair()
     try:
-        recover(fs, directory)
+        recover(fs, directory)  # this only reads; it raises if the log is damaged
     except (CorruptLogError, IdentityMismatchError) as error:
         outcome.damage = damage_text(error)
+        # `salvage` reads what is still readable, and adds the counts and the losses to `outcome`.
         salvage(fs, directory, outcome, keep_later=keep_later)
     return outcome
 
@@ -370,7 +395,7 @@ def _repair_lines(document: Document) -> Iterator[str]:
         return
     yield f"damage     {document['damage']}"
     yield f"frames     {document['frames_kept']} readable, {document['frames_damaged']} not"
-    if document["records"] is not None:
+    if document["records"] is not None:  # a log of open_wal
         yield from _kept_lines(document)
     else:
         for loss in document["losses"]:
@@ -394,9 +419,9 @@ def _kept_lines(document: Document) -> Iterator[str]:
         yield f"lost       records {loss['first']} to {loss['last']}"
     if not document["losses"]:
         yield "lost       no records"
-    if later := records["readable_later"]:
+    if readable_count := records["readable_later"]:
         where = "" if document["dry_run"] else f" in {document['copy']}"
-        yield f"readable   {later} of the lost records; --keep-later keeps them{where}"
+        yield f"readable   {readable_count} of the lost records; --keep-later keeps them{where}"
     if records["is_trim_in_doubt"]:
         yield (
             f"warning    the damage may hide a trim beyond {records['trimmed_index']}; trimmed"

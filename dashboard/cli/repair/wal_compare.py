@@ -1,7 +1,11 @@
 """Shows the Raft logs of several nodes side by side, as of one moment.
 
-The logs grow while they are read one after another. So the nodes are asked first. The rows end at the last index of that
-status, and the fates are its own. Every entry that it calls committed was on a majority before any file was read.
+The logs grow while they are read one after another. So the caller gets the cluster's *status* first, and the table
+shows that moment: the rows end at its last index, and only the entries up to its commit index count as committed.
+Those entries were on a majority before any file was read.
+
+An entry's *fate* is committed, uncommitted, discarded or unknown. A *cell* of the table says whether one log has one
+entry. `wal_logs` defines sight, action, effect, outline and evidence.
 """
 
 import heapq
@@ -65,7 +69,7 @@ class _Entry(NamedTuple):
 
 
 class _IndexLimits(NamedTuple):
-    """The highest indexes of a group in the status. They limit nothing if no node has answered."""
+    """A group's highest last index and commit index in the status. The defaults limit nothing."""
 
     last: int = INDEX_END
     commit: int = INDEX_END
@@ -73,6 +77,7 @@ class _IndexLimits(NamedTuple):
     @classmethod
     def of(cls, report: OwnerReport | None, group: int) -> _IndexLimits:
         """Return the highest last index and commit index that any node reports for a group."""
+        # Without a fresh answer from any node, the reported indexes may be too old to limit the rows.
         if report is None or not any(map(is_current, report.frame.nodes)):
             return cls()
         states = [state for node in report.frame.nodes if (state := node.last_group(group))]
@@ -85,10 +90,10 @@ class _IndexLimits(NamedTuple):
 def compared(
     logs: list[Log], before: OwnerReport | None, wanted: Filter, count: int, *, from_start: bool
 ) -> list[Document]:
-    """Return a row for each distinct entry at the first or the last `count` matching indexes.
+    """Compare logs, and return a row for each distinct entry at `count` of the indexes that pass the filter.
 
-    `before` is the cluster's status from before the logs were opened. The first pass over the logs chooses the
-    indexes, and the second one reads their entries.
+    These are the lowest indexes if `from_start` is set, and else the highest. `before` is the cluster's status from
+    before the logs were opened. A first pass over the logs chooses the indexes, and a second one reads their entries.
     """
     is_group_given = wanted.group is not None
     group = wanted.group or 0
@@ -98,7 +103,8 @@ def compared(
     indexes: set[int] = set()
     extents: list[_Extents] = [{} for _ in logs]
     for log, log_extents in zip(logs, extents, strict=True):
-        # A node that is dead or frozen can have entries that no status knows.
+        # Leave out entries that are newer than the status. But a dead or frozen node gets no limit, because it can
+        # have older entries that it has never reported.
         last = limits.last if log.owner and is_current(log.owner) else INDEX_END
         matching = (index for index in _scan(log, wanted, log_extents) if index <= last)
         for batch in batched(matching, 10 * COMPARED, strict=False):  # this bounds the memory
@@ -106,6 +112,7 @@ def compared(
         log.note_unlisted()
     _require_one_cluster(logs)
     add_cluster_status(logs, before, [group])
+    # The logs share their evidence, which has one item for each Raft group that they contain.
     if not is_group_given and len(logs[0].outline.evidence) > 1:
         note("this is Raft group 0; choose another with --group")
     if not indexes:
@@ -125,6 +132,7 @@ def _column_names(logs: list[Log]) -> list[str]:
 
 def _require_one_cluster(logs: list[Log]) -> None:
     """Raise a usage error unless all logs are Raft logs of the same cluster."""
+    # A log has an empty id if no segment of it has a readable first frame. Such a log is accepted.
     cluster_id = next((log.cluster_id for log in logs if log.cluster_id), "")
     for log in logs:
         if log.is_plain or not log.outline.is_raft or log.cluster_id not in ("", cluster_id):
@@ -136,7 +144,10 @@ def _require_one_cluster(logs: list[Log]) -> None:
 def _entries(
     logs: dict[str, Log], extents: list[_Extents], group: int, indexes: set[int]
 ) -> dict[_EntryId, _Entry]:
-    """Read the entries at these indexes from all logs. Equal entries of several logs become one."""
+    """Read the entries at `indexes` from all logs, and merge the copies of one entry that several logs have.
+
+    `logs` is by column name. `extents` has one item for each log, in the same order.
+    """
     span = range(min(indexes), max(indexes) + 1)
     span_filter = Filter(group, span)
     entries: dict[_EntryId, _Entry] = {}
@@ -156,7 +167,11 @@ def _entries(
 
 
 def _first_fork(entry_ids: list[_EntryId]) -> int:
-    """Return the first index at which two of the sorted entries have the same term; `INDEX_END` if none do."""
+    """Return the first index at which two different entries have the same term; `INDEX_END` if there is none.
+
+    Within one cluster Raft rules that out (Log Matching), so the logs have separate histories from there on.
+    `entry_ids` must be sorted by index and term.
+    """
     for entry, following in pairwise(entry_ids):
         if (entry.log_index, entry.term) == (following.log_index, following.term):
             return entry.log_index
@@ -167,7 +182,7 @@ def _rows(
     logs: dict[str, Log], entries: dict[_EntryId, _Entry], group: int, limits: _IndexLimits
 ) -> list[Document]:
     """Return a row for each entry: its state in each log, and whether it was committed or discarded."""
-    commits = next(iter(logs.values())).outline.evidence[group]
+    commits = next(iter(logs.values())).outline.evidence[group]  # all logs share their evidence
     entry_ids = sorted(entries, key=lambda entry: (entry.log_index, entry.term))
     fork = _first_fork(entry_ids)
     if fork < INDEX_END:
@@ -179,10 +194,12 @@ def _rows(
     for entry_id in entry_ids:
         index, term, _ = entry_id
         action, fates = entries[entry_id]
+        # The logs may disagree about the fate. Then the order of `_FATE_ORDER` decides.
         fate = next(fate for fate in _FATE_ORDER if fate in fates.values())
-        is_after_status = fate is Fate.COMMITTED and index > limits.commit
-        # The evidence about one history says nothing about the other.
-        if is_after_status or (index >= fork and fate is not Fate.DISCARDED):
+        is_later_commit = fate is Fate.COMMITTED and index > limits.commit
+        # The table shows the moment of the status, so a later commit does not count. From a fork on, the evidence
+        # of commits mixes two histories, so only a discard is still shown.
+        if is_later_commit or (index >= fork and fate is not Fate.DISCARDED):
             fate = Fate.UNKNOWN
         nodes = {
             name: _present_cell(fates[name])
@@ -206,25 +223,39 @@ def _present_cell(fate: Fate | None) -> str:
 
 
 def _absent_cell(log: Log, group: int, index: int, term: int, fate: Fate) -> str:
-    """Return the table's cell for an entry that a log's files lack: snapshot, memory or missing."""
+    """Return the table's cell for an entry that a log's files lack.
+
+    "snapshot": the node has compacted the entry into its snapshot. "memory": the node has the entry, but has not
+    written it to its files yet. "missing": nothing shows that the node has it.
+    """
     if fate is Fate.COMMITTED and index <= log.outline.groups[group].released:
         return "snapshot"
-    snapshot = log.owner.snapshot if log.owner else None
-    state = snapshot.group(group) if snapshot else None
-    if snapshot is None or state is None or log.damage or not has_entry(state, index, term):
+    node_status = log.owner.snapshot if log.owner else None
+    group_status = node_status.group(group) if node_status else None
+    if (
+        node_status is None
+        or group_status is None
+        or log.damage
+        or not has_entry(group_status, index, term)
+    ):
         return "missing"
-    if index > state.durable or snapshot.wal.unsynced_bytes:
+    # The status shows that the node has the entry. With --power-loss, unsynced bytes are only in its memory.
+    if index > group_status.durable or node_status.wal.unsynced_bytes:
         return "memory"
-    return "snapshot" if fate is Fate.COMMITTED else "missing"  # it was released meanwhile
+    # The entry was in the files at the time of the status, so the node has compacted it away since then.
+    return "snapshot" if fate is Fate.COMMITTED else "missing"
 
 
 def _digest(action: Action) -> int:
-    """Return a hash of the whole operation, since its text is shortened."""
+    """Return a hash of an action with all its keys and values. Its text cannot identify it, because it is shortened."""
     return hash(tuple((part.template, *map(bytes, part.operands)) for part in action.with_parts()))
 
 
 def _scan(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
-    """Read a whole log, and yield the indexes of the matching entries. It also fills `extents` and the outline."""
+    """Read a whole log, and yield the indexes of the entries that pass the filter. This is the first pass.
+
+    It also fills the log's outline, and notes in `extents` which indexes each MiB of the log has.
+    """
     within = wanted.indexes or range(INDEX_END)
     for sight in log.sights():
         log.take(sight)
@@ -239,13 +270,14 @@ def _scan(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
             known = extents.get(mib, _Extent(position, start, stop))
             extents[mib] = _Extent(known.position, min(known.start, start), max(known.stop, stop))
         if wanted.needs_entries:
+            # The index 0 marks an action that is not an entry, such as a body that cannot be decoded.
             yield from (index for index, _ in log.selected(sight, wanted) or () if index)
         else:
             yield from range(max(start, within.start), min(stop, within.stop))
 
 
 def _sights_with(span: range, log: Log, extents: _Extents) -> Iterator[Sight]:
-    """Yield the frames of the part of a log that has the indexes in `span`."""
+    """Yield the frames from the first to the last MiB of a log that has indexes in `span`, according to `extents`."""
     positions = [
         extent.position
         for extent in extents.values()
@@ -259,7 +291,10 @@ def _sights_with(span: range, log: Log, extents: _Extents) -> Iterator[Sight]:
 
 
 def compared_lines(rows: list[Document]) -> Iterator[str]:
-    """Yield figure 7 of the Raft paper, turned so that each log is a column of terms."""
+    """Yield the rows of `compared` as a text table with a legend.
+
+    Each log is a column that shows the terms of its entries, like figure 7 of the Raft paper turned on its side.
+    """
     if not rows:
         return
     cell_formats = {
@@ -270,10 +305,12 @@ def compared_lines(rows: list[Document]) -> Iterator[str]:
         "missing": " . ",
     }
     names = [f"{name} " for name in rows[0]["nodes"]]
+    # The 2 is for the brackets or spaces around a term.
     column_width = max(*map(len, names), *(len(str(row["term"])) + 2 for row in rows))
     index_width = max(len("INDEX"), len(str(rows[-1]["index"])))
 
     def line(index: object, mark: str, terms: list[str], fate: str, operation: str) -> str:
+        """Format one line of the table. `mark` is "≠" if the logs differ, and `terms` has one cell for each log."""
         columns = " ".join(term.rjust(column_width) for term in terms)
         return f"{index:>{index_width}} {mark} {columns}  {fate:<11}  {operation}"
 

@@ -1,4 +1,9 @@
-"""`raftdeck wal dump` and `raftdeck wal tail`: the entries of one log, or of several side by side."""
+"""`raftdeck wal dump` and `raftdeck wal tail`: the entries of one log, or of several side by side.
+
+A *frame* is one stored record of a log, and a `Sight` is a frame or a damaged place that a reader has found.
+An entry's *fate* says whether it was committed or discarded, and its *effect* whether applying it changed anything.
+A log's *outline* learns from its frames what it needs to tell the fates. `wal_logs` has the details.
+"""
 
 import json
 import os
@@ -51,8 +56,9 @@ from wal.tools.show import Document, Shower, group_of
 from wal.tools.survey import Sight
 
 POLL_S: Final = 0.2
-"""How often a followed log is looked at."""
+"""The interval at which `tail --follow` checks for new frames."""
 ECHOED_MAX: Final = 256
+"""Texts that one `click.echo` prints."""
 FOLLOWED_MAX: Final = 256
 """Frames that `tail --follow` holds in memory."""
 KINDS: Final = [
@@ -104,7 +110,7 @@ def _echo(texts: Iterable[str]) -> None:
             batch.append(text)
             if len(batch) == ECHOED_MAX:
                 joined = "".join(batch)
-                batch = []
+                batch = []  # first, so that `finally` does not print it again if the echo fails
                 click.echo(joined, nl=False)
     finally:
         click.echo("".join(batch), nl=False)
@@ -114,27 +120,31 @@ class _Printer:
     """Prints the frames of one log."""
 
     def __init__(self, log: Log, wanted: Filter, options: dict[str, Any]) -> None:
+        """Prepare to print the frames of `log` that pass `wanted`. `options` are those of the command."""
         self.log = log
         self.wanted = wanted
         self.count = 0
+        """The number of frames that `lines` has formatted."""
         self.has_entries = not (options["frames"] or log.is_plain)
+        """Whether the output has decoded entries. With --frames, or for a log of open_wal, it has only frames."""
         self._shower = Shower(OsFilesystem(), log.directory, as_hex=options["as_hex"])
+        """Formats a frame without decoding its entries."""
         self._first_unknown: tuple[int, int] | None = None
-        """Group and index of the first committed entry whose effect is not known."""
+        """The group and first index of the first frame that has a committed entry with an unknown effect."""
 
     def prepare(self, start: int) -> None:
         """Find out which entries from position `start` on are committed, before any is printed."""
         if self.has_entries:
             self.log.scan_from(start)
-            self.ask_status(self.log.outline.evidence)
+            self.ask_status(self.log.outline.evidence)  # its keys are the Raft groups of the log
 
     def ask_status(self, groups: Iterable[int]) -> None:
-        """Ask the running nodes which entries are committed.
+        """Ask the running nodes which entries of these Raft groups are committed, and add that to the outline.
 
         Call it after reading the log, so that the status is at least as new as the entries.
         """
-        shown = [group for group in groups if self.wanted.group in (None, group)]
-        add_cluster_status([self.log], ask_owner([self.log.directory]), shown)
+        shown_groups = [group for group in groups if self.wanted.group in (None, group)]
+        add_cluster_status([self.log], ask_owner([self.log.directory]), shown_groups)
 
     def finish(self) -> None:
         """Print notes on the entries and effects that the output could not show."""
@@ -157,6 +167,7 @@ class _Printer:
         for decoded in self.log.decoded(sights, self.wanted):
             header = decoded.sight.header
             effects = decoded.effects
+            # Remember the first unknown effect (None), so that `finish` can explain it.
             if self._first_unknown is None and header and None in effects.values():
                 self._first_unknown = header.group, min(effects)
             yield decoded
@@ -165,6 +176,7 @@ class _Printer:
         """Return one frame for the JSON output."""
         document = self._shower.document(decoded.sight)
         if self.has_entries:
+            # An action that is not an entry, such as a vote, has the index 0. JSON shows that as null.
             actions = [
                 {"index": index or None} | action_document(action, decoded.effects.get(index))
                 for index, action in decoded.actions
@@ -205,10 +217,12 @@ def _parse_indexes(ctx: click.Context, option: click.Parameter, value: str | Non
     if value is None:
         return None
     pattern = r"([0-9]{1,19})(?:(-)([0-9]{1,19})?)?"
+    # Accept thousands separators, as in 1,000. An index of up to 19 digits fits into 64 bits.
     if match := re.fullmatch(pattern, value.replace(",", "")):
         first, dash, last = match.groups()
         if last is None:
             last = INDEX_END if dash else first
+        # Indexes begin at 1. An empty range, as for "0" or "9-5", is an error.
         if indexes := range(max(1, int(first)), int(last) + 1):
             return indexes
     raise click.BadParameter(
@@ -241,13 +255,17 @@ def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
         ),
         hex_option,
     )
-    for option in reversed(options):
+    for option in reversed(options):  # the help lists the last one applied first
         function = option(function)
     return function
 
 
 def _open_logs(options: dict[str, Any]) -> tuple[list[Log], Filter, OwnerReport | None]:
-    """Return the opened logs, the filter of the options, and the cluster's status from before the opening."""
+    """Open the command's logs. Return them, the filter, and the cluster's status from before the opening.
+
+    Raises `click.UsageError` if there are several logs and an option works for only one.
+    """
+    # What is known about the commits of each Raft group. All logs share it and add to it.
     evidence = defaultdict[int, Commits](Commits)
     key = None if options["key"] is None else os.fsencode(options["key"])
     given = directories_of(click.get_current_context(), options["directories"])
@@ -316,6 +334,7 @@ def dump(**options: Any) -> None:
         for opened in logs:
             opened.verify()
         if len(logs) > 1:
+            # By default, compare the newest indexes. --limit and --index count from the oldest match.
             from_start = limit is not None or wanted.indexes is not None
             rows = compared(logs, before, wanted, limit or COMPARED, from_start=from_start)
             if options["as_json"]:
@@ -333,7 +352,7 @@ def dump(**options: Any) -> None:
             )
         printer = _Printer(log, wanted, options)
         printer.prepare(start)
-        stop = None if limit is None else min(limit, sys.maxsize)  # islice takes no more
+        stop = None if limit is None else min(limit, sys.maxsize)  # islice's maximum
         frames = islice(printer.decoded(log.sights(start)), stop)
         if options["as_json"]:
             _dump_document(log.directory, map(printer.document, frames))
@@ -348,6 +367,7 @@ def dump(**options: Any) -> None:
 def _dump_document(directory: str, frames: Iterator[Document]) -> None:
     """Print one JSON document frame by frame, because a log may have millions."""
     start = {"schema": "raftdeck.wal.dump/1", "directory": directory}
+    # Leave the object open, so that the list of frames can follow.
     opening = json.dumps(start).removesuffix("}")
     click.echo(f'{opening}, "frames": [', nl=False)
     try:
@@ -380,7 +400,7 @@ def tail(**options: Any) -> None:
 
     With --follow, also print new ones, each with the fate that it has at that moment.
     """
-    options["follow"] |= options["idle"] is not None
+    options["follow"] |= options["idle"] is not None  # --idle implies --follow
     logs, wanted, before = _open_logs(options)
     log = logs[0]
     count = options["count"]
@@ -395,15 +415,18 @@ def tail(**options: Any) -> None:
         printer = _Printer(log, wanted, options)
 
         def emit(sights: Iterable[Sight]) -> None:
+            """Print the frames that pass the filter, as JSON lines or as text."""
             frames = printer.decoded(sights)
             if options["jsonl"]:
                 _write_json(map(printer.document, frames))
             else:
                 _write(printer.lines(frames))
 
+        # Find where the last `count` matching frames begin. The results have no bodies, so read again from there.
         latest = newest(log.snapshot, log.directory, count, printer.is_shown)
         start = latest[0].position if latest else position_at(max(log.segments, default=0), 0)
         printer.prepare(start)
+        # The reader can seek only to a valid frame. Otherwise it reads from the start of the segment.
         emit(log.sights(start, seeks=_is_intact(latest[0])) if latest else ())
         printer.finish()
         if options["follow"]:
@@ -418,10 +441,12 @@ def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle_s: floa
     log = printer.log
     last_frame_at = time.monotonic()
     last = _last_intact_frame(log)
+    # The numbers of new fsyncs continue from those that the current segment already has.
     log.count_fsyncs(_segment_of(last) if last else 0)
     follower = Follower(OsFilesystem(), log.directory, last)
     reported_gaps = 0
     while idle_s is None or time.monotonic() - last_frame_at <= idle_s:
+        # Handle one segment at a time, because the outline keeps the fsyncs of only one.
         for _, added in groupby(follower.added(), _segment_of):
             for sights in batched(added, FOLLOWED_MAX, strict=False):
                 if printer.has_entries:
@@ -438,8 +463,8 @@ def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle_s: floa
 
 
 def _last_intact_frame(log: Log) -> Sight | None:
-    """Return the frame after which following begins; None if the log has no intact frame."""
-    if log.outline.last:
+    """Return the log's newest valid frame, after which --follow begins; None if there is none."""
+    if log.outline.last:  # it is known already if the entries were decoded
         return log.outline.last
     frames = newest(log.snapshot, log.directory, 1, _is_intact)
     return frames[0] if frames else None

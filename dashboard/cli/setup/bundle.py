@@ -33,19 +33,21 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
     file = file or Path(time.strftime("raftdeck-bundle-%Y%m%d-%H%M%S.tar.gz"))
     check_output(file, BUNDLE)
     note(f"reading {data_dir}" if data_dir else "there is no cluster; reading only this machine")
+    # Without a cluster, check the disk on which a cluster with the default name, "deck", would be.
     doctor_findings = examine(data_dir or default_data_dir("deck"))
     parts = collect(data_dir, document(doctor_findings))
-    listed = []
-    cells = []
+    part_documents = []
+    rows = []
     for part in parts:
         size = None if part.content is None else len(part.content)
-        listed.append({"name": part.name, "bytes": size, "about": part.about})
-        cells.append([part.name, "–" if size is None else f"{size:,}", part.about])
-    table = aligned(["FILE", "BYTES", "WHAT"], cells, frozenset({"BYTES"}))
+        part_documents.append({"name": part.name, "bytes": size, "about": part.about})
+        rows.append([part.name, "–" if size is None else f"{size:,}", part.about])
+    # The last argument names the columns that are aligned to the right.
+    table = aligned(["FILE", "BYTES", "WHAT"], rows, frozenset({"BYTES"}))
     table_of_contents = Part("contents.txt", "", f"{table}\n".encode())
     write([table_of_contents, *parts], file)
     if as_json:
-        print_json({"schema": "raftdeck.bundle/1", "file": str(file), "parts": listed})
+        print_json({"schema": "raftdeck.bundle/1", "file": str(file), "parts": part_documents})
     else:
         click.echo(f"{table}\nwrote {file}: {file.stat().st_size / 1e3:,.0f} kB")
     note(f"It is all text. Read it before you send it: tar -xzf {file}")
@@ -67,6 +69,7 @@ def _data_dir(cluster: str | None) -> Path | None:
             return Path(cluster).absolute()
         return find_stored(cluster).data_dir
     known = known_clusters()
+    # A cluster is running if a live supervisor holds its data directory.
     running = [(name, data_dir) for name, data_dir in known if holder_of_data(data_dir)]
     candidates = running or known
     if not candidates:

@@ -22,6 +22,7 @@ def completion(context: click.Context, /, shell: str) -> None:
     completion_class = get_completion_class(shell)
     assert completion_class is not None
     root_command = context.find_root().command
+    # The script calls raftdeck with this environment variable set, and click then prints the completions.
     script = completion_class(root_command, {}, "raftdeck", "_RAFTDECK_COMPLETE").source()
     # click's script for fish cuts a completion at its first comma, and "n1,n2" has one.
     click.echo(script.replace('string split ","', 'string split --max 1 ","'))

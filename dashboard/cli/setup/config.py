@@ -55,7 +55,7 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
     wins over them, as in `raftdeck up`. For the knobs of a running cluster, use `raftdeck tune`.
     """
     if where is not None:
-        # -c stands for --cluster, and for --data or --name. A flag that the user has given wins.
+        # -c sets --cluster, and also --data if it is a path, or else --name. An explicit flag wins over it.
         for name in ("cluster", "data" if os.sep in where else "name"):
             if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
                 values[name] = where
@@ -78,10 +78,10 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
 
 
 def _rows(ctx: click.Context, given: dict[str, Any], cluster: str | None) -> list[_Row]:
-    """Find the value and the source of every setting.
+    """Return a row with the value and the source of every setting.
 
-    `given` has the values from flags, variables and the settings file. The hardware profile completes them, and
-    the stored settings of `cluster` fill in the rest.
+    `given` has the values from flags, environment variables and the settings file. The profile that --hardware names
+    is merged into them. A setting that still has no value takes the one that `cluster` has stored.
     """
     from cluster.emulator.knobs.hardware import with_hardware
 
@@ -104,7 +104,7 @@ def _rows(ctx: click.Context, given: dict[str, Any], cluster: str | None) -> lis
 
 
 def _stored(cluster: str) -> dict[str, object]:
-    """Return the settings that a cluster keeps in its data directory."""
+    """Return the settings that a cluster keeps in its data directory, by name; none if it does not exist."""
     from cluster.emulator.local import data_dir_named
     from cluster.emulator.spec import load_spec
     from wal.policy import text_of_policy
@@ -119,6 +119,7 @@ def _stored(cluster: str) -> dict[str, object]:
     return {
         **wal_settings,
         **cluster_settings,
+        # These three are derived from the cluster, in the form that their options take.
         "data": str(data_dir),
         "nodes": len(spec.node_ids),
         "wal": text_of_policy(spec.wal),

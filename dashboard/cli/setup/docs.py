@@ -62,17 +62,23 @@ class _NoPageError(CommandError):
     """The manual has no page with the requested name."""
 
     def __init__(self, page: str, advice: str, *, was_searched: bool = False) -> None:
+        """`advice` says what to try instead. `was_searched` means that a full-text search has also failed."""
         search = ", and a search finds nothing" if was_searched else ""
         super().__init__(Exit.USAGE, f"the manual has no page {page!r}{search}; {advice}")
         self.advice = advice
 
 
 def _find_page(page: str) -> Path:
-    """Return the file for a name, for a path in a help text, or for the target of a link."""
+    """Return the file of the page that the user means. Raises `CommandError` if none or several match.
+
+    `page` is a name with or without its folder ("how-to/run", "run"), a path from a help text ("docs/how-to/run.md"),
+    or the target of a link ("../run.md#section").
+    """
     pages = _pages()
     path = page.partition("#")[0].strip("./").removeprefix("docs/")
     wanted = _page_name(path)
-    # The folder of a page does not matter for `_PREFERRED`, but that of an example file does.
+    # `_PREFERRED` resolves a file name that several examples have. An example that is given with its folder is
+    # not ambiguous, so it keeps the folder and does not match there.
     short_name = wanted if Path(wanted).suffix else Path(wanted).name
     wanted = _PREFERRED.get(short_name.lower(), wanted)
     matches = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]

@@ -21,6 +21,7 @@ def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
     from cluster.emulator.status.tables import aligned
     from cluster.operate.doctor import document, examine
 
+    # Without --data, check the disk on which a cluster with the default name, "deck", would be.
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")
     findings = examine(data_dir)
     report = document(findings)

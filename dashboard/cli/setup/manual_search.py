@@ -1,4 +1,4 @@
-"""Finds the sections of the manual that have some words."""
+"""The full-text search of `raftdeck docs`: finds and ranks the sections of the manual that contain given words."""
 
 import re
 import textwrap
@@ -26,7 +26,10 @@ class Hit(NamedTuple):
 
 
 def search(words: Sequence[str], pages: Mapping[str, Path]) -> list[Hit]:
-    """Return the pages with a section that has every word, or its plural or another ending. The best come first."""
+    """Return a hit for each page with a section that contains all `words`, best first. `pages` is by name.
+
+    A word also matches its plural, and a long word matches any word that begins with it.
+    """
     if not words:
         return []
     patterns = [_pattern(word) for word in words]
@@ -36,14 +39,17 @@ def search(words: Sequence[str], pages: Mapping[str, Path]) -> list[Hit]:
         if path.suffix == ".md":
             section_hits = _section_hits(page, path, patterns, phrase)
             if section_hits:
-                hits.append(max(section_hits))
+                hits.append(max(section_hits))  # hits compare by their score first
     return sorted(hits, reverse=True)
 
 
 def _section_hits(
     page: str, path: Path, patterns: Sequence[re.Pattern[str]], phrase: re.Pattern[str]
 ) -> list[Hit]:
-    """Return a hit for each section of a page that matches all `patterns`. The whole `phrase` raises the score."""
+    """Return a hit for each section of a page that matches all `patterns`, of which each finds one search word.
+
+    `phrase` finds all the words in a row, which raises the score. The page's folder weights it.
+    """
     folder = page.partition("/")[0]
     folder_weight = _FOLDER_WEIGHTS.get(folder, 1)
     hits = []
@@ -100,5 +106,6 @@ def _sections(path: Path) -> Iterator[tuple[str, list[str]]]:
 
 def lines_of(hit: Hit, width: int) -> str:
     """Format a hit as two lines: the page with its heading, and an excerpt that fits into `width` columns."""
+    # The 4 is the indentation. Even a very narrow terminal gets 20 characters.
     excerpt = textwrap.shorten(hit.line, max(20, width - 4), placeholder=" …")
     return f"{hit.page}: {hit.heading}\n    {excerpt}"

@@ -21,6 +21,7 @@ def laid_out(text: str, name_of: Callable[[str], str], width: int) -> str:
             continue
         start, end = token.map
         source = _with_named_links("\n".join(lines[start:end]), name_of)
+        # Code must not be wrapped. A "fence" is a block in backticks, and a "code_block" an indented one.
         if token.type == "fence":
             blocks.append(f"{horizontal_rule}\n{token.content}{horizontal_rule}")
         elif token.type == "code_block":
@@ -51,13 +52,13 @@ def _with_named_links(source: str, name_of: Callable[[str], str]) -> str:
 
 
 def _table(source: str, width: int) -> str:
-    """Return a table, or a list of its rows if the columns are so narrow that Rich cuts words.
+    """Render a Markdown table for the terminal: as a table if that loses nothing, and else as a list of its rows.
 
-    A table with line breaks in its cells also becomes a list, because Rich drops them.
+    In a table, Rich cuts the words that do not fit into a column, and drops the line breaks (<br>) in cells.
     """
     if "<br>" not in source:
         table = _wrapped(source, width)
-        has_cut_words = table.count("…") != source.count("…")
+        has_cut_words = table.count("…") != source.count("…")  # Rich ends a cut word with "…"
         if not has_cut_words:
             return table
     return _wrapped(_table_as_list(source), width)

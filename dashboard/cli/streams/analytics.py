@@ -1,4 +1,10 @@
-"""`raftdeck sql`, `raftdeck archive …` and `raftdeck view …`. They import Arrow only when they run."""
+"""`raftdeck sql`, `raftdeck archive …` and `raftdeck view …`. They import Arrow only when they run.
+
+A *log* is a partitioned, distributed log, and a `Warehouse` runs SQL queries over logs and files. The *archiver* is a
+process that copies the records of logs into Parquet files (*segments*); a `Table` has its settings for one log.
+The archiver also updates the *views*: continuous queries that write their results to a log of their own. A view's
+*watermark* is the event time up to which it has closed its windows. `Exit.HELD` is the exit code 0.
+"""
 
 import contextlib
 import os
@@ -50,9 +56,9 @@ if TYPE_CHECKING:
     from cluster.services.sql.warehouse import Warehouse
 
 _SHORT_S: Final = 1.0
-"""CPU time. A short query keeps its priority, because a busy machine would starve it."""
+"""A query keeps its priority for this much CPU time, so that a busy machine does not starve a short one."""
 _INTERRUPT_S: Final = 2
-"""For a query to end after Ctrl-C. A large join does not let the engine look for signals."""
+"""A query is killed this long after Ctrl-C, because the engine does not check for signals in a large join."""
 _FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
 _DURATION_MS_MAX: Final = 999_999 * 86_400_000
 _SQL_EXAMPLES: Final = """raftdeck sql "SELECT key, count(*) FROM orders GROUP BY key" --format chart
@@ -108,7 +114,8 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
     if form == "csv" and options["raw"]:
         form = RAW_CSV
-    # A Python handler would run only when the engine returns. The default action ends the process at once.
+    # Restore the default action of these signals, which ends the process at once. A Python handler would run only
+    # when the SQL engine returns. A signal that is ignored, as under nohup, stays ignored.
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(signal_number) is not signal.SIG_IGN:
             signal.signal(signal_number, signal.SIG_DFL)
@@ -116,8 +123,8 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
         _fork_into_new_session(output)
         if output is not None:
             _check_result_file(query, QUERY_RESULT, output)
-    step = "" if query is None else "running the query"
-    with progress.showing(step), _warehouse(options) as warehouse:
+    progress_text = "" if query is None else "running the query"
+    with progress.showing(progress_text), _warehouse(options) as warehouse:
         if query is None:
             _prompt(warehouse, form)
         elif output is None:
@@ -146,6 +153,7 @@ def _warehouse(options: Options) -> Iterator[Warehouse]:
 
     with contextlib.ExitStack() as stack:
         try:
+            # The `Admin` is not used. `open_admin` checks that the cluster has logs, and converts client errors.
             stack.enter_context(open_admin(options))
             cluster = attach(options["cluster"])
         except CommandError as error:
@@ -162,7 +170,10 @@ def _warehouse(options: Options) -> Iterator[Warehouse]:
 
 @contextlib.contextmanager
 def _explaining_missing_cluster(reason: CommandError) -> Iterator[None]:
-    """Convert the errors of queries that run without a cluster. `reason` says why there is no cluster."""
+    """Convert the errors of queries that run without a cluster into `CommandError`.
+
+    `reason` says why there is no cluster. It is added to the error for an unknown table, which may be a log.
+    """
     is_prompt = click.get_current_context().params["query"] is None
     if is_prompt:
         note(f"only files are tables: {reason}")
@@ -185,7 +196,7 @@ def _fork_into_new_session(output: Path | None) -> None:
     child = os.fork()
     if child == 0:
         os.setsid()
-        if not die_with_parent(parent):
+        if not die_with_parent(parent):  # False: the parent has already ended
             os._exit(Exit.FAILED)
         return
 
@@ -214,7 +225,10 @@ def _fork_into_new_session(output: Path | None) -> None:
 
 
 def _check_result_file(query: str, kind: OutputKind, path: Path) -> None:
-    """Refuse to overwrite a file that the query reads, by name or as a part of a directory or pattern."""
+    """Raise `CommandError` if the result cannot be written to `path`, or if the query reads that file.
+
+    The query may name the file itself, or a directory or pattern that includes it.
+    """
     require_extra("analytics", "datafusion")
     from cluster.services.sql.clauses import file_names_in
     from cluster.services.sql.listing import joined_table
@@ -222,14 +236,17 @@ def _check_result_file(query: str, kind: OutputKind, path: Path) -> None:
     tables = file_names_in(query)
     inputs = [Path(os.path.expanduser(name)) for name in tables]
     if path.is_file() and joined_table(tables, path):
-        inputs = [path]
+        inputs = [path]  # it is a part of a table, so `check_output` must refuse it
     check_output(path, kind, inputs)
 
 
 def _run_query_to_file(
     warehouse: Warehouse, query: str, form: str, kind: OutputKind, path: Path
 ) -> None:
-    """Run a query, and write its result to `path`. If the query fails, an existing file stays unchanged."""
+    """Run a query, and write its result to `path`. If the query fails, an existing file stays unchanged.
+
+    Warn if the new file lies in a directory or pattern that the query reads, because later queries will read it too.
+    """
     from cluster.services.sql.clauses import file_names_in
     from cluster.services.sql.listing import joined_table, result_marks
 
@@ -244,7 +261,10 @@ def _run_query_to_file(
 def _run_query(
     warehouse: Warehouse, query: str, form: str, file: Any, marks: dict[bytes, bytes] | None = None
 ) -> None:
-    """Run a query, and write its result to `file`. After `_SHORT_S` of CPU time, lower the process's priority."""
+    """Run a query, and write its result to `file`. After `_SHORT_S` of CPU time, lower the process's priority.
+
+    `form` is the output format, and `marks` become the metadata of a Parquet file.
+    """
     from cluster.services.sql.warehouse import step_back
 
     ended = threading.Event()
@@ -272,7 +292,7 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
 
     is_terminal = sys.stdin.isatty()
     lines = _stdin_lines()
-    script = Script()
+    script = Script()  # collects lines until a semicolon completes a statement
     if is_terminal:
         import readline  # noqa: F401 - it gives `input` its editing and history
 
@@ -282,6 +302,7 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
         try:
             prompt = "sql> " if script.is_blank else "   > "
             line = input(prompt) if is_terminal else next(lines)
+            # A line can be a command, such as \d or quit, only if no SQL statement is unfinished.
             command = line.strip() if script.is_blank else ""
             if command.lower().rstrip(";") in ("help", "show tables"):
                 command = "\\d"
@@ -296,7 +317,7 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
                 if is_terminal:
                     note(f"({time.monotonic() - began:.2f} s)")
         except EOFError, StopIteration:
-            for statement in script.end():
+            for statement in script.end():  # the last statement needs no semicolon
                 _run_statement(warehouse, statement, form)
             return
         except (ClientError, KeyboardInterrupt) as error:
@@ -330,7 +351,10 @@ def _run_statement(warehouse: Warehouse, text: str, form: str) -> None:
 
 
 def _report_archiver_problems(options: Options) -> Mapping[str, str]:
-    """Print and return the archiver's problems, by what they affect. If no archiver runs, say how to start one."""
+    """Print the archiver's problems, and return them by the table or view that each one holds up.
+
+    If no archiver runs and the cluster is not set up to start one, say how to start it.
+    """
     cluster = attach(options["cluster"])
     directory = cluster.spec.data_dir / DIRECTORY
     problems = problems_in(directory)
@@ -465,20 +489,22 @@ def ls(**options: Any) -> int:
 
 def _archive_row(admin: Admin, log: LogSpec, table: Table) -> dict[str, Any]:
     """Return the row of `archive ls` for one log. Warn about its gaps, and about groups that delay its trimming."""
-    stored = admin.offsets(log, range(len(log.partitions)))
+    offsets_on_nodes = admin.offsets(log, range(len(log.partitions)))
     segments_by_partition = Catalog(admin).segments(id_of(log))
     archived_ends = {}
     gaps = {}
-    for number, offsets in stored.items():
+    for number, offsets in offsets_on_nodes.items():
         segments = segments_by_partition[number]
+        # The next offset to archive. The archiver cannot go back before the first offset that the nodes have.
         archived_ends[number] = max([offsets.start, *(segment.end for segment in segments)])
         gaps[number] = gaps_of(table, number, segments, offsets.start)
     for text in gap_warnings(log.name, gaps):
         note(f"warning: {text}")
+    # With --trim, an archived record stays on the nodes until every consumer group has read it.
     for group, positions in admin.session.run(admin.groups.positions, log).items():
         if table.trim and any(
             max(positions[number], offsets.start) < archived_ends[number]
-            for number, offsets in stored.items()
+            for number, offsets in offsets_on_nodes.items()
         ):
             note(f"{log.name}: trimming waits for the consumer group {group}")
     all_segments = list(chain.from_iterable(segments_by_partition.values()))
@@ -488,7 +514,8 @@ def _archive_row(admin: Admin, log: LogSpec, table: Table) -> dict[str, Any]:
         "rows": sum(segment.rows for segment in all_segments),
         "bytes": sum(segment.size for segment in all_segments),
         "waiting": sum(
-            max(0, offsets.stop - archived_ends[number]) for number, offsets in stored.items()
+            max(0, offsets.stop - archived_ends[number])
+            for number, offsets in offsets_on_nodes.items()
         ),
         "missed": sum(map(count_of, gaps.values())),
         "settings": _describe_settings(table),
@@ -636,14 +663,14 @@ def create(
     size_option = _size_option(join, options)
     if source is None:
         raise click.UsageError("give the log to read with --from")
-    kinds: dict[str, Any] = {
+    kind_by_option: dict[str, Any] = {
         "window": "tumble" if options["every"] is None else "slide",
         "session": "session",
         "within": "join",
     }
     view = View(
         name=name,
-        kind=kinds[size_option],
+        kind=kind_by_option[size_option],
         logs=(source,) if join is None else (source, join),
         size_ms=options[size_option],
         step_ms=options["every"] or 0,
@@ -695,6 +722,7 @@ def _missing_fields(view: View, known_fields: Container[str]) -> list[str]:
     """Return the fields that a view groups by or aggregates, but that are not among `known_fields`."""
     used = {*view.keys, *(field for _, field in view.aggregates)}
     used.discard("key")  # every record has a key
+    # A JSON field with the name of a built-in column, such as `offset`, has the column `value.NAME`.
     return sorted(
         field
         for field in used
@@ -703,7 +731,7 @@ def _missing_fields(view: View, known_fields: Container[str]) -> list[str]:
 
 
 def _create_from_query(name: str, query: str, options: dict[str, Any]) -> None:
-    """Do the work of `view create --sql`."""
+    """Create a view from an SQL query, for `view create --sql`. Refuse the options for windows and joins."""
     context = click.get_current_context()
     for option in context.command.params:
         source = context.get_parameter_source(option.name or "")
@@ -733,16 +761,18 @@ def list_views(**options: Any) -> int:
     with _admin(options) as admin:
         directory = attach(options["cluster"]).spec.data_dir / DIRECTORY
         views = Catalog(admin).listed_views()
-        described = [_view_row(admin, directory, name, view) for name, view in views.items()]
+        rows_with_details = [
+            _view_row(admin, directory, name, view) for name, view in views.items()
+        ]
     problems = {}
-    for row, details in described:
+    for row, details in rows_with_details:
         for text in details["warnings"]:
             note(f"warning: {printable(text)}")
         if "problem" in details:
             problems[f"view {row['view']}"] = details["problem"]
     problems.update(_report_archiver_problems(options))
-    rows = [row for row, _ in described]
-    documents = [row | details for row, details in described]
+    rows = [row for row, _ in rows_with_details]
+    documents = [row | details for row, details in rows_with_details]
     show(options, _listing(rows), views=documents, problems=problems)
     if not rows:
         note("there is no view; see: raftdeck view create --help")
@@ -754,7 +784,8 @@ def _view_row(
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the row of `view ls` for one view, and the details that only --json shows.
 
-    A broken view also gets a row. Its details have the key "problem".
+    `directory` is the archive's. `view` is an error if the view's definition cannot be read. A broken view also gets a
+    row, and its details have the key "problem".
     """
     from cluster.services.sql.freshness import SEE_LIST, read_view
     from cluster.services.sql.views import SKEW_MS_MAX
@@ -768,6 +799,7 @@ def _view_row(
         row |= {"kind": view.kind, "from": ",".join(view.logs)}
         if view.sql:
             details["sql"] = view.sql
+        # wait_s=0: report the current state, and do not wait for the view to catch up.
         stored_view, state, warnings, _ = read_view(admin, directory, admin.log(name), wait_s=0)
         if stored_view is None:
             raise LogError(f"its log {name} was removed; create the view again")
@@ -776,15 +808,17 @@ def _view_row(
     # The advice to run `view ls` is useless in the output of `view ls`.
     warnings = [warning.replace(SEE_LIST, "") for warning in warnings]
     details["warnings"] = warnings
-    if state is None:
+    if state is None:  # the view's state cannot be read, and the first warning says why
         return row, details | {"problem": warnings[0].removeprefix(f"{name}: ")}
     logs = {id_of(log): log for log in admin.logs()}
     if any(log_id not in logs for log_id in view.ids):  # one of the view's logs was removed
         return row, details
+    # A view of an earlier version has no limit on future timestamps (`ahead_ms` is None). One such timestamp can
+    # move its watermark so far ahead that normal records are dropped as late.
     is_in_future = state.watermark > 1000 * time.time() + SKEW_MS_MAX
     if is_in_future and state.late and view.ahead_ms is None:
         warnings.append(f"{name}: its watermark is in the future; create the view again")
-    sources = [logs[log_id] for log_id in view.ids[2:]]  # the first two logs are the view's own
+    sources = [logs[log_id] for log_id in view.ids[2:]]  # skip its result log and its state log
     behind = _unread_offsets(admin, sources, state.offsets)
     row |= {"behind": behind, "late": state.late, "missed": state.missed}
     if state.watermark:

@@ -1,4 +1,10 @@
-"""`raftdeck dlog …`: the verbs of the distributed log."""
+"""`raftdeck dlog …`: the commands for distributed logs.
+
+A log has *partitions*, and each partition has a range of the key hashes. A *sequencer* node assigns a partition's
+offsets, and its period in that role is an *epoch*. Each record is stored on N nodes (its *copyset*), and is
+acknowledged when W of them have it. In a partition's status (`report.now`), `released` is the end of the readable
+offsets. The *catalog* lists all logs; records are *unlisted* if nodes store them but the catalog has no log for them.
+"""
 
 import os
 import threading
@@ -57,7 +63,7 @@ def _parse_nodes(
 
 
 def _alterable(function: Any) -> Any:
-    """Add the options that both `create` and `alter` have."""
+    """Add the options that both `create` and `alter` have: the settings that a log can change later."""
     for option in (
         click.option(
             "--retain-bytes",
@@ -198,6 +204,7 @@ def _warnings(reports: Mapping[int, PartitionReport]) -> list[str]:
         status = report.now
         if status.problem:
             problems.append(f"partition {number}: {status.problem}")
+        # `unstable` counts the offsets from the start of the oldest open transaction to the end.
         if status.unstable:
             stable_end = status.released - status.unstable
             open_transactions.append(
@@ -230,6 +237,7 @@ def _partition_table(log: LogSpec, reports: Mapping[int, PartitionReport]) -> st
         partition = log.partitions[number]
         status = report.now
         key_range = f"{100 * partition.low / HASHES:.3g}-{100 * partition.high / HASHES:.3g} %"
+        # Each item of `epochs` is (epoch number, first offset).
         newest_epoch = status.epochs[-1][0] if status.epochs else 0
         rows.append(
             [
@@ -284,6 +292,7 @@ def trim(
     with open_admin(options) as admin:
         log = admin.log(name)
         reports = admin.describe(log, partitions or None)
+        # Check the new start of every partition before trimming any, so that an error changes nothing.
         targets = {}
         for number, report in reports.items():
             end = report.now.released
@@ -292,14 +301,14 @@ def trim(
                 raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
         starts = {number: admin.trim(log, number, offset) for number, offset in targets.items()}
     # Trimming stops at the first record of an open transaction.
-    held = [number for number, start in starts.items() if start < targets[number]]
+    blocked_partitions = [number for number, start in starts.items() if start < targets[number]]
     lines = []
     for number, start in starts.items():
         line = f"partition {number} begins at offset {start}"
-        if number in held:
+        if number in blocked_partitions:
             line += ", because a transaction is open there; trim again when it has ended"
         lines.append(line)
-    show(options, "\n".join(lines), starts=starts, held=held)
+    show(options, "\n".join(lines), starts=starts, held=blocked_partitions)
 
 
 @verb("compact", example="raftdeck dlog create prices --compact\nraftdeck dlog compact prices")
@@ -385,7 +394,7 @@ def forget(yes: bool, **options: Any) -> None:
         orphan_ids = sorted(unlisted(cluster.frame()))
     with open_admin(options) as admin:
         try:
-            admin.logs()
+            admin.logs()  # only to test whether the catalog can be read
             is_catalog_damaged = False
         except LogError:
             is_catalog_damaged = True
@@ -436,7 +445,9 @@ def coordinator(**options: Any) -> None:
         coordinators.serve(
             admin.map,
             threading.Event(),  # nobody sets this stop event, so only Ctrl-C ends the coordinator
+            # Print each coordinator number that it leases.
             lambda number: show(options, f"coordinator {number}", number=number),
+            # Slow emulated hardware needs a longer lease.
             lambda: hardware_margin_s(admin.endpoints),
         )
 

@@ -1,4 +1,8 @@
-"""`raftdeck dlog groups` and `raftdeck dlog transactions`."""
+"""`raftdeck dlog groups` and `raftdeck dlog transactions`.
+
+A consumer group's *generation* lists the members that share the partitions. Each rebalance begins a new one.
+`admin.session.run` runs one asynchronous request and waits for its result.
+"""
 
 import time
 from typing import Any
@@ -76,6 +80,7 @@ def transactions(**options: Any) -> None:
         now_ms = time.time_ns() // 1_000_000
     rows = []
     for state in sorted(states, key=lambda state: state.name):
+        # The outcome is empty until a transaction is decided.
         status = {"": "none", "commit": "committed", "abort": "aborted"}[state.outcome]
         left_s = None
         if state.phase == "open":

@@ -1,4 +1,7 @@
-"""`raftdeck dlog produce` and `raftdeck dlog consume`."""
+"""`raftdeck dlog produce` and `raftdeck dlog consume`: append records to a distributed log, and print them.
+
+`options` are the command's parsed options. After an `IndefiniteError`, a write may or may not have been applied.
+"""
 
 import contextlib
 import json
@@ -126,7 +129,7 @@ def _produce_batches(name: str, batches: Iterator[list[Record]], options: Option
             try:
                 for records in batches:
                     producer.wait_for_room()
-                    producer.check()
+                    producer.check()  # raises if an earlier batch has failed
                     producer.send_many(records, options["partition"])
                     sent += len(records)
                     is_report_due = time.monotonic() > reported_at + _PROGRESS_S
@@ -201,13 +204,14 @@ def _create_if_missing(admin: Admin, name: str) -> None:
 def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
     """Yield the lines of the input in batches, as they arrive. Tell the user about binary and skipped lines.
 
-    An empty batch comes for each second without input, so that the caller can notice a failed write.
+    Each second without input yields an empty batch, so that the waiting caller can notice a failed write.
     """
     splitter = RecordSplitter(source.name, limit=RECORD_BYTES_MAX, raw=raw)
     if source.isatty():
         note("type one record per line; end with Ctrl-D")
     try:
         for block in _blocks(source, raw=raw):
+            # `binary_from` is the number of the first line that is not text, or 0. Tell the user when it is set.
             was_text = not splitter.binary_from
             records = [] if block is None else splitter.split(block)
             if was_text and splitter.binary_from:
@@ -308,11 +312,13 @@ def consume(
                 else:
                     write_out(b"".join(lines))
             except (GapError, NoQuorumError, RebalancedError) as error:
+                # The consumer can continue after a gap or a rebalance. Only --follow also waits for a quorum.
                 if isinstance(error, NoQuorumError) and not options["follow"]:
                     raise
                 note(str(error))
                 if isinstance(error, DataLossError):
                     exit_code = Exit.FAILED
+        # The output stopped at the end of the log, and not at --count, so say which records it lacks.
         if remaining and not options["uncommitted"]:
             _note_hidden(admin, name, partitions)
     return exit_code
@@ -321,7 +327,8 @@ def consume(
 def _print_and_commit(consumer: GroupConsumer, entries: list[Entry], lines: list[bytes]) -> None:
     """Print `lines`, and commit only the entries whose lines the reader of stdout has received.
 
-    `lines` belong to the first of `entries`. There may be fewer lines, because of --count.
+    `lines[i]` is the text of `entries[i]`. There may be fewer lines than entries, because of --count.
+    Raises `BrokenPipeError` if the reader has closed the pipe.
     """
     taken = hand_over(lines)
     unread = entries[taken:]
@@ -335,6 +342,7 @@ def _note_hidden(admin: Admin, name: str, partitions: Sequence[int]) -> None:
     with contextlib.suppress(ClientError):  # the records are printed already
         for number, report in admin.describe(name, partitions or None).items():
             status = report.now
+            # `released` is the end offset. `unstable` counts the offsets from the oldest open transaction on.
             if status.released and status.start == status.released:
                 note(
                     f"partition {number}: all records are trimmed; if they are archived, see: raftdeck sql"
@@ -376,9 +384,8 @@ def _terminal_line(entry: Entry, options: Options) -> bytes:
     """Format a record for a terminal: escape its control characters, which the terminal would execute."""
     line = _line(entry, options)
     escaped = printable(line, keep="\n\t").encode()
-    if (
-        options["as_json"] and escaped != line
-    ):  # use JSON's escapes, so that the line stays valid JSON
+    if options["as_json"] and escaped != line:
+        # Encode it again with JSON's own escapes (`json.dumps` writes only ASCII), so that it stays valid JSON.
         return json.dumps(json.loads(line), separators=(",", ":")).encode()
     return escaped
 
@@ -392,7 +399,7 @@ def _line(entry: Entry, options: Options) -> bytes:
         for field in ("key", "value"):
             try:
                 document[field] = None if document[field] is None else document[field].decode()
-            except UnicodeDecodeError:  # msgspec encodes bytes as base64
+            except UnicodeDecodeError:  # keep it as bytes, which msgspec encodes as base64
                 document[f"{field}_base64"] = document.pop(field)
         return msgspec.json.encode(document)
     if options["long"]:

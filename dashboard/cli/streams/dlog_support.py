@@ -1,4 +1,8 @@
-"""What the verbs of `raftdeck dlog` share."""
+"""What the commands of `raftdeck dlog` share: options, the connection to the cluster, and output.
+
+A distributed log stores N copies of each record. A write needs W of them, and a read R. A *copyset* is the set of
+nodes that have one record, and the *sequencer* is the node that assigns a partition's offsets.
+"""
 
 import contextlib
 from collections.abc import Iterator, Mapping
@@ -69,6 +73,7 @@ def open_admin(options: Options) -> Iterator[Admin]:
             try:
                 yield admin
             except NoSuchLogError:
+                # The log may be missing because the catalog of logs was lost while the nodes kept its records.
                 if admin.has_unlisted_records():
                     note(f"warning: {UNLISTED}")
                 raise
@@ -78,11 +83,13 @@ def open_admin(options: Options) -> Iterator[Admin]:
 
 def _command_error(error: ClientError, cluster: LocalCluster) -> CommandError:
     """Convert a client's error into the message and the exit code of a command."""
+    # After a timeout, `why_no_quorum` adds this advice or a diagnosis, so remove it here.
     text = str(error).removesuffix("; see: raftdeck status")
     if error.timed_out:
         code = Exit.NO_QUORUM
         text = why_no_quorum(cluster, text)
     elif type(error) is LogError or isinstance(error, QueryError | ReservedLogError):
+        # The request itself is wrong. Other subclasses of `LogError`, such as a missing log, count as failures.
         code = Exit.USAGE
     else:
         code = Exit.FAILED
@@ -102,7 +109,7 @@ def show(options: Options, text: str, **document: object) -> None:
 
 
 def copies_in_words(log: LogSpec) -> str:
-    """Say what the N and W of a log mean, for a user who has not chosen them."""
+    """Explain a log's number of copies (N) and write quorum (W) in words, for a user who has not chosen them."""
     replication = log.replication
     return f"each record is stored on up to {replication.n} nodes, and acknowledged once {replication.w} have it on disk"
 

@@ -1,6 +1,6 @@
-"""Hands records to the reader of stdout, and counts those that it has taken. A group may commit only these.
+"""Writes records to stdout, and counts those that the reader has received. A consumer group may commit only these.
 
-A write to a pipe succeeds although nobody ever reads it, and a reader such as `head` takes all that the pipe
+A write to a pipe succeeds even if nobody ever reads it, and a reader such as `head` takes all that the pipe
 holds. So a pipe gets one record at a time, and the next one when it is empty again.
 """
 
@@ -72,7 +72,7 @@ def _shrunk_pipe(fd: int) -> Iterator[None]:
     """
     with contextlib.ExitStack() as undo:
         if sys.platform == "linux" and hasattr(fcntl, "F_GETPIPE_SZ"):
-            _await_empty(fd)
+            _await_empty(fd)  # the kernel refuses a capacity below what the pipe holds
             original_size = fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ)
             undo.callback(_resize, fd, original_size)
             _resize(fd, 1)  # the kernel rounds up to one page
@@ -92,9 +92,11 @@ def _await_empty(fd: int) -> None:
     pipe.register(fd, WRITABLE)
     while True:
         [(_, events)] = pipe.poll()
+        # FIONREAD returns the number of bytes in the pipe, as a C int of 4 bytes.
         unread_bytes = int.from_bytes(fcntl.ioctl(fd, termios.FIONREAD, bytes(4)), sys.byteorder)
         if unread_bytes == 0:
             return
         if events & ~WRITABLE:  # any other event is an error or a hang-up
             raise reader_left()
+        # A pipe that could not be shrunk is writable before it is empty, so `poll` does not wait.
         time.sleep(_POLL_S)

@@ -51,7 +51,11 @@ def write_result(
 
 
 def _write_table(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
-    """Run a query, and write its first `TABLE_ROWS_MAX` rows as a text table or a chart."""
+    """Run a query, and write its first `TABLE_ROWS_MAX` rows as a text table or a chart.
+
+    On a terminal, a table of more than two columns has its long cells cut to `CELL_MAX`.
+    """
+    # This returns one extra row if the result has more.
     columns, rows = first_rows(warehouse, query, TABLE_ROWS_MAX)
     shown = rows[:TABLE_ROWS_MAX]
     if form == "table":
@@ -74,7 +78,7 @@ class _Terminal:
         self._file = file
 
     def write(self, content: bytes) -> None:
-        """Write whole rows. A part of a row could end within a UTF-8 character."""
+        """Write `content` with its control characters escaped. It must not end within a UTF-8 character."""
         self._file.write(printable(bytes(content), keep="\n\t").encode())
 
 
@@ -90,7 +94,7 @@ def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes]
             _write_parquet(batches, file, marks)
         elif form == "csv":
             _write_escaped_csv(batches, file)
-        else:
+        else:  # RAW_CSV: formulas are not escaped
             _write_csv(batches, file, _for_csv)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise CommandError(Exit.USAGE, f"this result cannot be {form}: {error}") from None
@@ -156,6 +160,7 @@ def _unique_names(column_names: list[str]) -> list[str]:
     names = list(column_names)
     for index, original in enumerate(column_names):
         if original in names[index + 1 :]:
+            # Repeat the suffix if another column already has the new name.
             while names.count(names[index]) > 1:
                 names[index] += f"_{index + 1}"
             note(
@@ -167,7 +172,10 @@ def _unique_names(column_names: list[str]) -> list[str]:
 
 
 def _for_csv(cells: Any) -> Any:
-    """Convert a column to a type that Arrow's CSV writer accepts. Lists, structs and the like become JSON text."""
+    """Convert an Arrow column to a type that Arrow's CSV writer accepts.
+
+    Numbers, booleans and times keep their type. All else becomes text: lists, structs and the like become JSON.
+    """
     import pyarrow as pa
 
     if pa.types.is_dictionary(cells.type) and pa.types.is_primitive(cells.type.value_type):
