@@ -86,6 +86,7 @@ Every verb has --help, with examples. To begin: raftdeck demo"""
 
 
 def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
+    """Print the version and exit if `--version` is given, except while click parses for Tab completion."""
     if value and not ctx.resilient_parsing:
         from importlib.metadata import version
 

@@ -26,7 +26,7 @@ _HELPS: Final[dict[Group, str]] = {
 
 @cache
 def __getattr__(name: str) -> click.Group:
-    """Make the commands of a group when it is first used."""
+    """Build a group of commands, such as `disk`, when `dashboard.cli.main` first looks it up in this module."""
     for group, text in _HELPS.items():
         if group == name:
             return group_of(group, text)
@@ -42,9 +42,9 @@ def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
 
     `raftdeck node heal all` ends them.
     """
-    found = attach(cluster)
-    standing = found.frame().faults
-    shown = found.faults() if with_ended else standing
+    attached = attach(cluster)
+    active = attached.frame().faults
+    shown = attached.faults() if with_ended else active
     if as_json:
         print_json({"schema": "raftdeck.faults/1", "faults": [asdict(fault) for fault in shown]})
         return

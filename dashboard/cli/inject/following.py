@@ -1,4 +1,8 @@
-"""The client side of a long change: it runs in a thread, so that the caller can follow it and stop it."""
+"""Shows the progress of a long change to a cluster, such as adding a node or a rolling restart (a "roll").
+
+The supervisor carries out the change. The request blocks in a background thread, so that the main thread is free to
+follow the change (to poll its progress) and to react to Ctrl-C.
+"""
 
 import contextlib
 import os
@@ -25,7 +29,10 @@ def follow[T](
     look: Callable[[], object],
     every_s: float,
 ) -> T:
-    """Run a change, and call `look` at intervals until it has ended. It goes on after Ctrl-C."""
+    """Run a change and return its result. Meanwhile call `look` every `every_s` seconds, to show the progress.
+
+    Ctrl-C ends only the waiting; the supervisor completes the change.
+    """
     result = _begin(cluster, change)
     while not wait([result], every_s).done:
         look()
@@ -40,19 +47,22 @@ def follow_roll[T](
     *,
     may_stop: bool = True,
 ) -> T:
-    """Run a change that may restart the nodes one by one. If it `may_stop`, Ctrl-C stops it after the present node.
+    """Run a change that may restart the nodes one by one, show its progress, and return its result.
 
-    `show` gets each step and the share that is done, and `say` the lines for the user after Ctrl-C.
+    With `may_stop`, Ctrl-C stops the restarts after the current node; otherwise the supervisor completes them.
+    `show` gets the current step and the fraction that is done. `say` prints the messages after Ctrl-C.
     """
 
     def ask(*, stop: bool) -> None:
-        found = control.request(FollowRoll(os.getpid(), stop=stop))
-        if found.step:
-            show(found.step, None if stop else found.share)
+        """Fetch and show the progress. With `stop`, also tell the supervisor to restart no further node."""
+        roll = control.request(FollowRoll(os.getpid(), stop=stop))
+        if roll.step:
+            show(roll.step, None if stop else roll.share)
 
     def until_ended(*, stop: bool) -> None:
+        """Poll the supervisor until the change has ended."""
         while not wait([result], LOOK_S).done:
-            with contextlib.suppress(CommandError):  # the change gets its own error
+            with contextlib.suppress(CommandError):  # errors are reported through `result`
                 ask(stop=stop)
 
     with Control(cluster.run_dir) as control:
@@ -60,31 +70,38 @@ def follow_roll[T](
         try:
             until_ended(stop=False)
         except KeyboardInterrupt as interrupt:
-            if not may_stop or interrupt.args == (signal.SIGTERM,):  # a script does not wait
+            # SIGTERM arrives as a KeyboardInterrupt too. A script that sends it expects a prompt exit.
+            if not may_stop or interrupt.args == (signal.SIGTERM,):
                 say(_CONTINUES)
                 raise
             ask(stop=True)
             say(
                 "stopping after the present step; if you press Ctrl-C again, the supervisor completes it alone"
             )
-            until_ended(stop=True)  # the first stop may have overtaken the change's request
+            # Repeat the stop: the first one may have reached the supervisor before the change did.
+            until_ended(stop=True)
             say(str(result.exception() or "the change is complete"))
             raise
     return result.result()
 
 
 def _begin[T](cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> Future[T]:
-    """A connection belongs to one thread, so the change gets its own. An executor's thread would delay the exit."""
+    """Start the change in a background thread, and return the future of its result.
+
+    The thread attaches to the cluster again, because a connection belongs to one thread. It is a daemon thread,
+    because the thread of an executor would delay the exit after Ctrl-C.
+    """
     result: Future[T] = Future()
 
     def run() -> None:
+        """Run the change. If a lesson started this command, record the lesson's step as the cause."""
         try:
             with (
-                type(cluster).attach(str(cluster.spec.data_dir)) as own,
-                own.as_step(os.environ.get(STEP_VARIABLE, "")),
+                type(cluster).attach(str(cluster.spec.data_dir)) as attached,
+                attached.as_step(os.environ.get(STEP_VARIABLE, "")),
             ):
-                done = change(own)
-            result.set_result(done)
+                value = change(attached)
+            result.set_result(value)
         except BaseException as error:
             result.set_exception(error)
 

@@ -31,18 +31,21 @@ def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> Non
 
     if not command or not command[0]:
         raise UsageError("name a command after --, as in: raftdeck node exec n2 -- serf members")
-    found = attach(cluster)
-    if not found.spec.kind.has_switch:
+    attached = attach(cluster)
+    if not attached.spec.kind.has_switch:
         raise UsageError(
-            f"the nodes of cluster {found.spec.name!r} have no networks of their own;"
+            f"the nodes of cluster {attached.spec.name!r} have no networks of their own;"
             " run the command directly, or start a real server with --network packets"
         )
-    chosen = select(selector, found.frame())
+    chosen = select(selector, attached.frame())
     if len(chosen.nodes) != 1:
-        raise UsageError(f"{selector} selects {found.spec.names.join(chosen.nodes)}; name one node")
+        raise UsageError(
+            f"{selector} selects {attached.spec.names.join(chosen.nodes)}; name one node"
+        )
     for text in chosen.notes:
         note(text)
-    FirstClient(found.run_dir).announce()  # `raftdeck run` waits for its command's first contact
-    open_arrivals(found.run_dir)[chosen.nodes[0]] = time.monotonic_ns()  # it passes no listener
-    words = command_inside(found.run_dir, chosen.nodes[0], command)
-    os.execv(words[0], words)  # the command takes over the terminal and its signals
+    FirstClient(attached.run_dir).announce()  # `raftdeck run` waits for its command's first contact
+    # Record a client's request to this node here, because the command bypasses the listeners that do so.
+    open_arrivals(attached.run_dir)[chosen.nodes[0]] = time.monotonic_ns()
+    argv = command_inside(attached.run_dir, chosen.nodes[0], command)
+    os.execv(argv[0], argv)  # the command takes over the terminal and its signals

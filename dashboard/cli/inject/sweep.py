@@ -1,4 +1,7 @@
-"""`raftdeck tune --sweep`."""
+"""`raftdeck tune --sweep`: measures the cluster's load at several values of one knob (a setting of `tune`).
+
+A turn is one measurement at one value; the output calls it a run. A figure is a metric, such as writes per second.
+"""
 
 import signal
 import sys
@@ -26,7 +29,10 @@ _COLUMNS: Final = {
 
 
 def confirmed(warning: str) -> bool:
-    """Ask at a terminal whether to accept a risk. Raises `CommandError` after a no."""
+    """Ask the user to accept the risk in `warning`, and return True after a yes. Raises `CommandError` after a no.
+
+    Return False without asking if there is no warning or no terminal.
+    """
     if not warning or not sys.stdin.isatty():
         return False
     if not click.confirm(f"{warning.capitalize()}. Continue?", err=True):
@@ -35,7 +41,7 @@ def confirmed(warning: str) -> bool:
 
 
 def stop_sweep(cluster: LocalCluster, *, as_json: bool) -> None:
-    """End the running sweep, and show what the last one has measured."""
+    """Stop the sweep if it still runs, and print what the latest sweep has measured."""
     if (sweep := cluster.stop_sweep()) is None:
         raise OperationFailedError("there is no sweep; start one with: raftdeck tune --sweep nodes")
     _show(sweep, None, as_json=as_json)
@@ -45,33 +51,39 @@ def stop_sweep(cluster: LocalCluster, *, as_json: bool) -> None:
 def run_sweep(
     cluster: LocalCluster, plan: SweepPlan, svg: Path | None, *, as_json: bool, **consent: bool
 ) -> None:
-    """Run a sweep, and show its curves. One that ends early shows the turns that it has, and fails."""
-    seen: list[Sweep] = []
+    """Run a sweep and print its results. A sweep that ends early prints its completed turns, and then fails.
+
+    `consent` holds the flags `unsafe` and `restart`.
+    """
+    updates: list[Sweep] = []
 
     def watch(sweep: Sweep) -> None:
-        known = len(seen[-1].turns) if seen else 0
-        for number, turn in enumerate(sweep.turns[known:], known + 1):
+        """Print the turns that are new since the last call, and update the progress line."""
+        printed = len(updates[-1].turns) if updates else 0
+        for number, turn in enumerate(sweep.turns[printed:], printed + 1):
             value = f"{plan.knob.label} {plan.knob.show(turn.value)}"
             note(f"run {number} of {sweep.turns_planned}, {value}: {turn_text(turn)}")
-        seen.append(sweep)
+        updates.append(sweep)
         done, total = len(sweep.turns), sweep.turns_planned
         text = f"measuring run {done + 1} of {total}" if done < total else "restoring the knobs"
         progress.step(text, done / total)
 
     progress.step("measuring the first run", 0)
-    hang_up = signal.getsignal(signal.SIGHUP)
-    if hang_up is not signal.SIG_IGN:  # under nohup, the sweep goes on
+    # Treat SIGHUP like Ctrl-C, so that closing the terminal stops the sweep.
+    previous_handler = signal.getsignal(signal.SIGHUP)
+    if previous_handler is not signal.SIG_IGN:  # under nohup, the sweep goes on
         signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
         with noting_interrupt("the sweep is stopped, and the supervisor restores the knobs"):
             cluster.sweep(plan.knob.name, plan.values, rounds=plan.rounds, watch=watch, **consent)
     finally:
-        signal.signal(signal.SIGHUP, hang_up)
-        if seen and seen[-1].state == "ended" and seen[-1].turns:
-            _show(seen[-1], svg, as_json=as_json)
+        signal.signal(signal.SIGHUP, previous_handler)
+        if updates and updates[-1].state == "ended" and updates[-1].turns:
+            _show(updates[-1], svg, as_json=as_json)
 
 
 def _show(sweep: Sweep, svg: Path | None, *, as_json: bool) -> None:
+    """Print a sweep's results as JSON or as a table, and write its chart to `svg` if that is given."""
     if as_json:
         print_json(sweep.encode())
     else:
@@ -84,7 +96,7 @@ def _show(sweep: Sweep, svg: Path | None, *, as_json: bool) -> None:
 
 
 def turn_text(turn: SweepTurn) -> str:
-    """Return the main figures that a turn has measured."""
+    """Return the main metrics of a turn as one line, without those that it did not measure."""
     figures = (
         ("{:,.0f} ms without a leader", turn.leaderless_ms),
         ("{:,.0f} needless elections/min", turn.elections_per_min),
@@ -96,7 +108,11 @@ def turn_text(turn: SweepTurn) -> str:
 
 
 def _lines(sweep: Sweep) -> list[str]:
-    """Return a row for each value. The figure that suits the knob comes first, with its spread and its factor."""
+    """Return the table of a sweep's results, with a row for each value of the knob, followed by notes and warnings.
+
+    The knob's main metric comes first, with its spread and its change from the first row. Metrics are identified by
+    their index in `FIGURE_NAMES`.
+    """
     from cluster.emulator.knobs.sweeps import host_warning
     from cluster.emulator.knobs.table import KNOBS
     from cluster.emulator.status.figures import megabytes
@@ -111,26 +127,37 @@ def _lines(sweep: Sweep) -> list[str]:
 
     knob = KNOBS[sweep.knob]
     main = main_figure(sweep)
+    # Only a sweep of engines shows the space used. Only an open loop (Poisson arrivals) shows p99 and entries/fsync.
     shown = _COLUMNS.keys() - {"user_mb_per_s" if sweep.knob == "engine" else "engine_mb"}
     shown -= {"amplification"} if sweep.is_of_open_loop else {"entries_per_fsync", "p99_ms"}
-    places = next(((*x, 0) for x in (OF_READS, OF_TIMERS) if main in x), measured_figures(sweep))
-    others = [at for at in places if FIGURE_NAMES[at] in shown and at != main]
-    cells = {at: cells_of(sweep, at) for at in (main, *others)}
+    # A metric of reads or timers is shown with the others of its kind, and with writes/s (index 0).
+    candidates = next(
+        ((*kind, 0) for kind in (OF_READS, OF_TIMERS) if main in kind), measured_figures(sweep)
+    )
+    others = [index for index in candidates if FIGURE_NAMES[index] in shown and index != main]
+    cells = {index: cells_of(sweep, index) for index in (main, *others)}
     rows = [
-        [value, median, spread, times[0], *(cells[at][row].median for at in others)]
-        for row, (value, median, spread, times) in enumerate(cells[main])
+        # `change` is a pair of text and style, as is the result of `caveat` below.
+        [value, median, spread, change[0], *(cells[index][row].median for index in others)]
+        for row, (value, median, spread, change) in enumerate(cells[main])
     ]
-    first, *rest = (_COLUMNS[FIGURE_NAMES[at]] for at in cells)
-    differences = [x.difference for x in sweep.curve(FIGURE_NAMES[main]) if x.difference]
+    first, *rest = (_COLUMNS[FIGURE_NAMES[index]] for index in cells)
+    differences = [
+        point.difference for point in sweep.curve(FIGURE_NAMES[main]) if point.difference
+    ]
     titles = (knob.label.upper(), first, "SPREAD", "CHANGE", *rest)
-    allowed = {x.value: x.allowed_mb_per_s * 1e6 for x in sweep.turns if x.allowed_mb_per_s}
+    # The throughput that emulated hardware allows, by formula. Drop it where a measurement clearly exceeds it.
+    allowed_bytes_per_s = {
+        x.value: x.allowed_mb_per_s * 1e6 for x in sweep.turns if x.allowed_mb_per_s
+    }
     for turn in sweep.turns:
-        if exceeds(1e6 * (turn.user_mb_per_s or 0), allowed.get(turn.value, 0)):
-            allowed.pop(turn.value, None)
-    if allowed:
+        if exceeds(1e6 * (turn.user_mb_per_s or 0), allowed_bytes_per_s.get(turn.value, 0)):
+            allowed_bytes_per_s.pop(turn.value, None)
+    if allowed_bytes_per_s:
         titles = (*titles, "ALLOWED")
         rows = [
-            [*row, megabytes(allowed.get(x))] for row, x in zip(rows, sweep.values, strict=True)
+            [*row, megabytes(allowed_bytes_per_s.get(x))]
+            for row, x in zip(rows, sweep.values, strict=True)
         ]
     warning = host_warning(sweep) or caveat(differences, sweep.machine)[0]
     notes = ("on emulated hardware" if sweep.is_emulated else ""), sweep.unsteady, warning

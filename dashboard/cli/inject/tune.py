@@ -1,4 +1,4 @@
-"""`raftdeck tune`, made from `cluster.emulator.knobs.table`."""
+"""`raftdeck tune`: shows and changes knobs, the settings of a running cluster (`cluster.emulator.knobs.table`)."""
 
 from collections.abc import Iterable
 from dataclasses import asdict
@@ -96,9 +96,9 @@ def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **g
         stop_sweep(attach(cluster), as_json=as_json)
     elif sweep is not None:
         plan = parse_plan(sweep, ROUNDS if rounds is None else rounds)
-        found = attach(cluster)
+        attached = attach(cluster)
         unsafe = unsafe or confirmed(plan.warning)
-        run_sweep(found, plan, svg, unsafe=unsafe, restart=restart, as_json=as_json)
+        run_sweep(attached, plan, svg, unsafe=unsafe, restart=restart, as_json=as_json)
     else:
         _turn(attach(cluster), changes, unsafe=unsafe, restart=restart, as_json=as_json)
 
@@ -106,6 +106,7 @@ def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **g
 def _turn(
     found: LocalCluster, changes: dict[str, Any], *, unsafe: bool, restart: bool, as_json: bool
 ) -> None:
+    """Apply `changes`, and print the affected knobs with any warnings. Without changes, print the current settings."""
     from cluster.emulator.status.reads import read_lines
     from cluster.emulator.status.stretching import stretch_of
     from cluster.emulator.status.tables import aligned, knob_lines
@@ -116,7 +117,7 @@ def _turn(
     request: dict[str, Any] = {"unsafe": unsafe, "restart": restart, **changes}
     progress.step("waiting until the change is in force")
     if restart or "engine" in changes:
-        # It does not stop halfway, because the nodes would then have different settings.
+        # Ctrl-C must not stop the restarts halfway, because the nodes would then have different settings.
         change = methodcaller("tune", **request)
         knobs: Knobs = follow_roll(found, change, progress.step, note, may_stop=False)
     else:
@@ -128,12 +129,15 @@ def _turn(
         print_json({"schema": "raftdeck.tune/1", "knobs": asdict(knobs), "load": load})
         return
     names = [*changes]
-    if not changes.keys().isdisjoint(Timers._fields):  # the other timers may have followed
+    # A change of one timer may adjust the others, so show them all.
+    if not changes.keys().isdisjoint(Timers._fields):
         names = [*dict.fromkeys([*Timers._fields, *changes])]
-    if not OF_HARDWARE.isdisjoint(changes):  # so may they here, and a preset turns all five
+    # A change of hardware may adjust the timers too, and a preset sets all of `SETTINGS`.
+    if not OF_HARDWARE.isdisjoint(changes):
         names = [
             *dict.fromkeys([*changes, *(x for x in SETTINGS if getattr(knobs, x)), *Timers._fields])
         ]
+    # Hide the knobs that this kind of node lacks. A plain listing also hides those that have no effect now.
     shown = [KNOBS[name] for name in names or KNOBS if not KNOBS[name].refusal(frame.kind)]
     shown = [knob for knob in shown if changes or not knob.lacks_effect(knobs)]
     click.echo(aligned(("KNOB", "VALUE"), [(x.flag, x.show(x.of(knobs))) for x in shown]))
@@ -141,9 +145,8 @@ def _turn(
         if why := knob.lacks_effect(knobs):
             note(f"{knob.label}: {why}")
     _note_hardware(knobs, frame, [*changes], began_ms)
-    in_force = (
-        knobs if changes else frame.knobs or knobs
-    )  # the frame also knows of nodes that do not sync yet
+    # A plain listing prefers the frame's knobs, which report syncs as off until earlier writes are durable.
+    in_force = knobs if changes else frame.knobs or knobs
     for line in knob_lines(in_force, None if changes else frame.load, frame.kind):
         note(line)
     if not changes:
@@ -154,17 +157,25 @@ def _turn(
 
 
 def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
+    """Print the supervisor's warnings (events of the kind "doubt") since a Unix time."""
     for event in events:
         if event.kind == "doubt" and event.unix_ms >= since_ms:
             note(f"warning: {event.text}")
 
 
 def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms: int) -> None:
+    """Print the nodes of each region if that may have changed, and the warnings about hardware and timers.
+
+    `names` are the changed knobs, and `began_ms` is the Unix time at which the change began.
+    """
     hardware = hardware_of(knobs)
     if {"hardware", "regions"} & {*names} or ("nodes" in names and knobs.regions):
-        places = hardware.by_region(part.node for part in frame.nodes)
+        nodes_by_region = hardware.by_region(node_frame.node for node_frame in frame.nodes)
         note(
-            "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"
+            "; ".join(
+                f"{region}: {frame.names.join(nodes)}" for region, nodes in nodes_by_region.items()
+            )
+            or "no regions"
         )
     for warning in setting_warnings(knobs, SETTINGS if "hardware" in names else names):
         note(f"warning: {warning}")

@@ -1,4 +1,8 @@
-"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, as a picture, or as a scenario."""
+"""`raftdeck export`: a recording as JSON lines, as a terminal animation, as a picture, or as a scenario.
+
+A frame is the recorded status of the cluster at one moment. A `Film` draws frames as screens of the dashboard.
+The clock of the event list is the time that `raftdeck replay` prints; `--at` and `--until` use it.
+"""
 
 import json
 import shlex
@@ -179,7 +183,8 @@ def _film(theme: str, options: dict[str, Any]) -> Film:
     group = options["group"]
     ascii_only = options["ascii_only"]
     is_loop = options["svg"] is not None and options["until"] is not None
-    mode: Mode = "live" if is_loop else "replay"  # a loop is never paused
+    # An animated SVG plays in a loop, so its screens must not look like a paused replay.
+    mode: Mode = "live" if is_loop else "replay"
     return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode=mode)
 
 
@@ -236,6 +241,7 @@ def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
         seen_ms = -1
         for moment in moments:
             frame = _advance_to(film, recording, span, moment, seen_ms)
+            # If no newer frame was recorded by this moment, repeat the last screen.
             screens.append(screens[-1] if frame.unix_ms == seen_ms else film.rows(frame))
             seen_ms = frame.unix_ms
     return screens
@@ -246,7 +252,8 @@ def _advance_to(
 ) -> ClusterFrame:
     """Advance the film to a moment, and return the frame of that moment.
 
-    The film gets the earlier frames that its charts show. It already has those up to `seen_ms`; -1 means none.
+    The film is fed the earlier frames that its charts show. It already has those up to `seen_ms`; -1 means none.
+    `span` holds the times of the recording's first and last frame.
     """
     target = recording.frame_at(max(span[0], moment_ms)) or recording.frame_from(span[0])
     if target is None:
@@ -276,6 +283,7 @@ def _time_range(recording: Recording, options: dict[str, Any]) -> _TimeRange:
     times = [*span, *(event.unix_ms for event in recording.events())]
     zero_ms = min(times)
     end_ms = max(times)
+    # Events may precede the first frame. After a long gap, frames were deleted, and that time cannot be shown.
     first_ms = zero_ms if span[0] - zero_ms <= STARTING_MS else span[0]
     for name, moment_ms in (("at", at_ms), ("until", until_ms)):
         if moment_ms is not None and not first_ms <= zero_ms + moment_ms <= end_ms:
@@ -293,7 +301,7 @@ def _time_range(recording: Recording, options: dict[str, Any]) -> _TimeRange:
 
 
 def _parse_moment(name: str, options: dict[str, Any]) -> int | None:
-    """Read an option as milliseconds on the clock of the event list."""
+    """Read `--at` or `--until` as milliseconds on the clock of the event list; None if it is not given."""
     from cluster.emulator.status.narrator import clock_ms
 
     text = options[name]
@@ -351,7 +359,7 @@ def _write(path: Path, lines: Iterable[str]) -> None:
 
 
 def _input_files(run: str) -> list[Path]:
-    """Return the recording's files, which the export must not overwrite."""
+    """Return the recording's SQLite database and its write-ahead log, which the export must not overwrite."""
     with open_recording(run) as recording:
         return [recording.path, Path(f"{recording.path}-wal")]
 

@@ -1,4 +1,9 @@
-"""`raftdeck lesson`: a course on live systems."""
+"""`raftdeck lesson`: a course on live systems.
+
+A lesson is a series of steps, shown as slides, and may be divided into parts. A track is a series of lessons. A lab is
+the temporary directory and cluster in which a lesson runs. An answer holds the result of one question's experiment.
+`Exit.HELD` is the exit code 0.
+"""
 
 import contextlib
 import os
@@ -120,6 +125,7 @@ def lesson_command(
         raise CommandError(
             Exit.USAGE, "give only one of --list, --slides, --print, --auto and --present"
         )
+    # With --from, this call only serves to check the slide number.
     outline = _outline(name, start, flags) if start or flags["slides"] else []
     if flags["slides"]:
         click.echo("\n".join(f"{number:>2}  {text}" for number, text in enumerate(outline, 1)))
@@ -140,7 +146,10 @@ def lesson_command(
 def _list_or_take(
     name: str | None, data: Path | None, start: int | None, flags: dict[str, bool]
 ) -> int:
-    """Play lessons in the terminal. Only list them with `--list`, or if there is no name and nobody to choose one."""
+    """Play lessons in the terminal, and return the exit code.
+
+    Only list them with `--list`, or if there is no name, no `--auto`, and no user at a terminal to choose one.
+    """
     from dashboard.cli.learn import lesson_list
     from dashboard.course.catalogue import tracks
     from dashboard.course.terminal import Learner, LeftError
@@ -155,6 +164,7 @@ def _list_or_take(
     _check_commands(lessons, name or "all")
     learner = Learner(waits=is_interactive)
     answers_by_lesson: dict[str, list[Answer]] = {}
+    # This generator prompts only when it is iterated. `LeftError` means that the learner has quit.
     chosen_lessons = lesson_list.chosen(name, learner, _require_extras)
     with (
         contextlib.suppress(LeftError),
@@ -213,7 +223,8 @@ def _run_script(name: str, words: tuple[str, ...], given_flags: set[str]) -> int
         raise CommandError(Exit.USAGE, why)
     if "auto" in given_flags:
         words += ("--auto",)
-    python = [sys.executable, "-P"] if is_shipped else [sys.executable]  # -P skips _environment.py
+    # -P hides the `_environment.py` beside a shipped script, which sets up a .venv in a fresh clone.
+    python = [sys.executable, "-P"] if is_shipped else [sys.executable]
     return os.execv(sys.executable, [*python, str(path.absolute()), *words])
 
 
@@ -273,7 +284,7 @@ def _copy(which: str) -> int:
 def _take_lesson(
     lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer], start: int | None
 ) -> None:
-    """Play one lesson in the terminal. It appends to `answers` one by one, so that an error loses none."""
+    """Play one lesson in the terminal. Append to `answers` one by one, so that an error loses none."""
     from dashboard.course.player import play
     from dashboard.course.progress import left_at, note_slide
 
@@ -283,6 +294,7 @@ def _take_lesson(
             f"You left this lesson at slide {start}, and it continues there. To begin again, add --from 1."
         )
     learner.progress("starting …" if lesson.cluster else "")
+    # Save the current slide only if a person takes the lesson, who may want to resume there.
     reached = partial(note_slide, lesson) if learner.is_attended else lambda _: None
 
     def warn(text: str) -> None:
@@ -290,6 +302,7 @@ def _take_lesson(
         note(text)
 
     with _lab(lesson, data, start or 1, warn) as lab:
+        # `unknown_after` is None unless the lesson introduces its terms step by step.
         if lesson.unknown_after(0) is not None and lesson.cluster is not None:
             learner.say(
                 f"To see the picture move, add --present: raftdeck lesson {lesson.name} --present"
@@ -306,7 +319,7 @@ def _take_lesson(
 
 
 def _present(name: str, data: Path | None, start: int | None, *, light: bool, large: bool) -> int:
-    """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
+    """Present lessons one after another, each with its own cluster. A failed lesson does not end a track."""
     from dashboard.cli.learn.lesson_list import lessons_of
     from dashboard.course.clicker import Room, single_keys
     from dashboard.course.terminal import LeftError
@@ -336,6 +349,7 @@ def _present(name: str, data: Path | None, start: int | None, *, light: bool, la
         if not answer.is_expected:
             note(f"Question {number} had an unexpected result: {answer.question} {answer}")
     for lesson_name, error in session.errors.items():
+        # Only an expected error within a track becomes a note.
         if not is_track or not isinstance(error, CommandError):
             raise error
         note(f"Error: the lesson {lesson_name} ended early: {error}")
@@ -346,7 +360,10 @@ def _present(name: str, data: Path | None, start: int | None, *, light: bool, la
 
 @dataclass(slots=True)
 class _Session:
-    """Where presented lessons begin, and their results. `code` is the exit code of the last dashboard."""
+    """The state of one `--present` command, across its lessons.
+
+    `start` is the slide of `--from`. `errors` is keyed by lesson name. `code` is the exit code of the last dashboard.
+    """
 
     start: int | None = None
     answers: list[Answer] = field(default_factory=list)
@@ -357,7 +374,11 @@ class _Session:
 def _present_in_terminal(
     lesson: Lesson, data: Path | None, room: Room, session: _Session, next_hint: str
 ) -> None:
-    """Present a lesson without a cluster. `next_hint` is empty unless it is part of a track, which survives an error."""
+    """Present a lesson that has no cluster, and therefore no dashboard.
+
+    `next_hint` is the prompt that leads on to the next lesson; it is empty outside a track. Within a track, an error
+    is stored in `session` instead of raised, so that the track continues.
+    """
     try:
         _take_lesson(lesson, room, data, session.answers, session.start)
     except CommandError as error:
@@ -378,12 +399,15 @@ def _present_on_dashboard(
     light: bool,
     large: bool,
 ) -> None:
-    """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
+    """Show a lesson as slides on the dashboard, and add its results to `session`.
+
+    Raises `LeftError` if the dashboard fails, or if the presenter quits instead of going on from the last slide.
+    """
     from dashboard.course.progress import left_at, note_slide
     from dashboard.course.terminal import LeftError
     from dashboard.screen.slide_show import SlideShow
 
-    question = "its data will be removed, but its recording and your place are kept"
+    quit_warning = "its data will be removed, but its recording and your place are kept"
     start = session.start or left_at(lesson) or 1
     reached = partial(note_slide, lesson)
     with (
@@ -391,7 +415,7 @@ def _present_on_dashboard(
         _lab(lesson, data, start, keep=keep) as lab,
         SlideShow(lesson, lab, way_on=next_hint, start=start, reached=reached) as slides,
         live_controller(
-            lab.cluster.run_dir, slides=slides, leave_question=question, large=large
+            lab.cluster.run_dir, slides=slides, leave_question=quit_warning, large=large
         ) as controller,
     ):
         if start > 1 and session.start is None:
@@ -434,7 +458,8 @@ def _lab(
 ) -> Iterator[Lab]:
     """Yield a lab for the lesson from slide `start` on, and remove it afterwards.
 
-    SIGHUP acts like Ctrl-C meanwhile, so that closing the terminal also cleans up.
+    `keep` can save a cluster's recording before the removal. SIGHUP acts like Ctrl-C meanwhile, so that closing the
+    terminal also cleans up.
     """
     from cluster.bench.harness import running
     from dashboard.cli.measure.execution import scratch
@@ -444,12 +469,12 @@ def _lab(
     _require_extras(lesson)
     shape = lesson.cluster
     if start > 1:
-        _, shape = origin(lesson, start)
+        _, shape = origin(lesson, start)  # an earlier step may have switched to another cluster
     previous_handler = signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
         with (
             scratch(data) as directory,
-            running(directory, DISK_BYTES, warn),
+            running(directory, DISK_BYTES, warn),  # checks the disk and its free space
             Lab(directory, shape, hurried=start > 1, keep=keep) as lab,
         ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):

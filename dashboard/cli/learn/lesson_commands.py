@@ -30,9 +30,10 @@ from dashboard.course.scripted import CommandLine
 
 def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
     """Raise `UsageError` for the first command that `program` would refuse. `where` names the lesson."""
+    # The names of earlier steps, which a command may use as node selectors. A step with `when` may also use `it`.
     names: set[str] = set()
     for number, step in enumerate(lesson.step, 1):
-        if step.part or step.cluster:  # the names of earlier steps end here
+        if step.part or step.cluster:  # names of earlier steps are not valid beyond this
             names = set()
         usable_names = names | {IT} if step.when else names
         for key, line in _commands(step):
@@ -40,7 +41,8 @@ def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
                 text = f"{where}: step {number}: {key} = {line!r}: {problem}"
                 if key != "replay":
                     raise UsageError(text)
-                note(f"WARNING: {text}")  # only a restore runs it, so the lesson can still work
+                # `replay` runs only to restore the state of a later slide, so the lesson can still work.
+                note(f"WARNING: {text}")
         if step.name:
             names.add(step.name)
         if step.show == "edit" and f"{SOURCE}/" in step.using["file"]:
@@ -61,10 +63,14 @@ def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str])
     try:
         verb, given = _parsed(program, shlex.split(line.removeprefix("raftdeck ")))
         action = ACTIONS_BY_COMMAND.get(verb)
-        if action and given.get("selector") not in OPTIONS["point"].words:  # the old `disk at`
+        # A `disk at` that has its POINT in the place of the selector is not checked.
+        if action and given.get("selector") not in OPTIONS["point"].words:
             action.checked({name: given[name] for name in action.options if name in given})
-            if lesson.cluster and "cluster" not in given:  # the parts of a recipe have any names
+            # Check selectors only for the lesson's own cluster: in another one, a recipe's parts can have any name.
+            if lesson.cluster and "cluster" not in given:
                 _check_selectors(action, given, names)
+                # Only the scenario player can keep a fault beyond its default duration, and it runs only the
+                # commands that scenarios have too (`shared`).
                 ends_by_default = action.options.get("for_ms") and "for_ms" not in given
                 if ends_by_default and not CommandLine.parse(line).shared:
                     return "with these options, the fault would end by itself; add --for"
@@ -85,7 +91,10 @@ def _parsed(
     name: str = "raftdeck",
     parent: click.Context | None = None,
 ) -> tuple[str, dict[str, Any]]:
-    """Parse a command line without running it. Return its verb, as in "node kill", and the given parameters."""
+    """Parse a command line without running it. Return its verb, as in "node kill", and the given parameters.
+
+    It descends through groups recursively. Both results are empty if no verb is named, or for --help or --version.
+    """
     ctx = click.Context(command, parent, name, **command.context_settings)
     if not isinstance(command, click.Group):
         words = respelled(path_of(ctx), ctx, words)
@@ -102,6 +111,7 @@ def _parsed(
         return _parsed(subcommand, rest, subcommand_name or "", ctx)
     if rest:
         ctx.fail(extra_arguments(command, rest))
+    # Keep only what was typed as text; this drops flags and missing parameters.
     given = {key: value for key, value in values.items() if isinstance(value, str | tuple | list)}
     if not any("*" in word for word in words):  # a pattern stands for any number of words
         _check_values(ctx, given)
@@ -126,5 +136,6 @@ def _check_selectors(action: Action, given: dict[str, Any], known: set[str]) -> 
         name = term.removeprefix("-")  # a minus excludes nodes
         if not is_selector(name) and name not in known:
             raise UsageError(
+                # The first key of SELECTORS is "n3, 3", which is no single word, so "n3" replaces it.
                 f"{term!r} is not a selector{choices(term, [*known, 'n3', *list(SELECTORS)[1:]])}"
             )

@@ -1,4 +1,7 @@
-"""The lists of `raftdeck lesson`, and the prompt at which a learner chooses from them."""
+"""The lists of `raftdeck lesson`, and the prompt at which a learner chooses from them.
+
+A track is a series of lessons, and a lesson may be divided into parts, which can be taken alone.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
@@ -28,8 +31,8 @@ def show_tracks() -> None:
         lessons = lessons_of(name)
         count = sum(is_finished(lesson, done) for lesson in lessons)
         click.secho(f"{name:<14}{track.title} ({count} of {len(lessons)} done)", bold=True)
-        if following := next_of(lessons, done):
-            click.echo(f"  next: {_row(following)}")
+        if next_lesson := next_of(lessons, done):
+            click.echo(f"  next: {_row(next_lesson)}")
     click.echo(_STAR)
 
 
@@ -70,13 +73,13 @@ def print_lessons(lessons: Sequence[Lesson]) -> None:
 
     def track_row(name: str) -> dict[str, Any]:
         members = lessons_of(name)
-        following = next_of(members, done)
+        next_lesson = next_of(members, done)
         return {
             "name": name,
             "title": tracks()[name].title,
             "lessons": [piece.name for lesson in members for piece in lesson.pieces()],
             "course": tracks()[name].lessons,
-            "next": following.name if following else None,
+            "next": next_lesson.name if next_lesson else None,
         }
 
     pieces = [piece for lesson in lessons for piece in lesson.pieces()]
@@ -130,4 +133,5 @@ def chosen(
         taken.add(lesson.name)
         if lesson.name in names:
             position = names.index(lesson.name)
+        # Offer the next open lesson from here on. One that was just taken is skipped, even if it is unfinished.
         default = next_of(lessons[position:], finished() | taken)

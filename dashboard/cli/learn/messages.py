@@ -1,4 +1,7 @@
-"""`raftdeck messages`: prints the messages of a running cluster, a recording or a simulated seed."""
+"""`raftdeck messages`: prints the messages of a running cluster, a recording or a simulated seed.
+
+A record describes one message between nodes. Its fate says whether the message was delivered, held, dropped or lost.
+"""
 
 import contextlib
 import json
@@ -75,6 +78,7 @@ def messages(**options: Any) -> None:
     printed = 0
     for batch in _batches(options):
         records = filtered(batch, nodes, kinds, options["group"])
+        # A GAP record only marks missing records, so it does not count as a match.
         printed += sum(record.kind != GAP for record in records)
         if not options["as_json"]:
             records = named(records, names)
@@ -94,7 +98,7 @@ def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
 
 
 def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
-    """Check and return the values of `--kind`. A user's own nodes may have any kinds of message."""
+    """Return the values of `--kind`. Check them against Raft's kinds, unless the nodes define their own messages."""
     from cluster.emulator.status.raft_messages import check_kinds
 
     kinds = [kind for value in options["kinds"] for kind in value.split(",")]
@@ -104,7 +108,10 @@ def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
 
 
 def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
-    """Return the names and the kind of the nodes whose messages are asked for."""
+    """Return the names and the kind of the nodes whose messages are asked for.
+
+    A simulation gets the defaults. So does a missing cluster, which `_batches` reports later.
+    """
     from cluster.emulator.local import LocalCluster
 
     if options["replay"] is not None:
@@ -134,6 +141,7 @@ def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
             return [cluster.messages()]
     from cluster.emulator.supervisor.control import MessageFeed
 
+    # The feed must outlive this function, so click closes it when the command ends.
     feed = click.get_current_context().with_resource(MessageFeed(cluster.run_dir))
     return followed(feed.take)
 
@@ -186,5 +194,6 @@ def _lines(records: list[MessageRecord], options: dict[str, Any]) -> Iterator[st
         if moment.year > 1970:  # virtual time begins at 0, and has no time zone
             moment = moment.astimezone()
         group = f"group {first.group}: " if first.group and not row.folded else ""
+        # Show the id of a held message, because the `net` verbs select one with --id.
         held_id = f" ({first.id})" if first.fate == "held" else ""
         yield f"{moment:%H:%M:%S.%f}  {group}{row.text}{held_id}"

@@ -1,4 +1,4 @@
-"""`raftdeck replay`, `runs` and `mark`."""
+"""`raftdeck replay`, `runs` and `mark`. A run is one recording of a cluster, and is named CLUSTER@NUMBER."""
 
 import os
 import time
@@ -95,6 +95,7 @@ def mark(cluster: str | None, words: tuple[str, ...], *, as_json: bool) -> None:
     """
     from cluster.emulator.local import LocalCluster
 
+    # Arguments may contain bytes that are not valid UTF-8; replace them.
     text = os.fsencode(" ".join(words)).decode(errors="replace")
     with LocalCluster.attach(cluster) as attached:
         event = attached.mark(text)
@@ -224,7 +225,7 @@ def prune(cluster: str, keep: int, as_json: bool) -> None:
         raise CommandError(
             Exit.USAGE, f"{cluster}: cannot remove a single run; give the cluster, and --keep N"
         )
-    if data_dir.name == RECORDING_DIRECTORY:
+    if data_dir.name == RECORDING_DIRECTORY:  # the user named the subdirectory with the recordings
         data_dir = data_dir.parent
     if not data_dir.is_dir():
         raise CommandError(Exit.USAGE, f"{data_dir}: give a cluster or its data directory")

@@ -1,4 +1,8 @@
-"""`raftdeck bench` and `raftdeck dlog lab`: the help and the options of each bench."""
+"""`raftdeck bench` and `raftdeck dlog lab`: the help and the options of each bench.
+
+Each command passes its options to `execute`, where they become fields of the bench's class. `sections` lays out the
+report. `quick` holds the fields' defaults under `--quick`; `least_s` is the minimum time for measuring a rate.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -38,7 +42,10 @@ BENCHES: Final[dict[str, LazyVerb]] = {}
 
 
 def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., int]], Verb]:
-    """Declare a bench. An example is the arguments of this bench, or a whole command."""
+    """Return a decorator that makes a function the command `raftdeck bench NAME`, and lists it in `BENCHES`.
+
+    Each example is either the arguments of this bench, or a whole command that begins with "raftdeck".
+    """
     lines = [
         example if example.startswith("raftdeck") else f"raftdeck bench {name} {example}"
         for example in examples
@@ -123,24 +130,25 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     from cluster.bench.replication.page import sections
     from cluster.bench.replication.run import PARTS, PARTS_ON_RAY, ReplicationBench
 
-    chosen = options["parts"]
+    requested_parts = options["parts"]
     if options["rows"]:
-        chosen += ("hardware",)
-    if chosen:
-        options["parts"] = chosen
+        requested_parts += ("hardware",)
+    if requested_parts:
+        options["parts"] = requested_parts
     elif options["quick"]:
         options["parts"] = ("goals",)
     else:
         options["parts"] = PARTS_ON_RAY if options["on"] else PARTS
     if peers:
         options["parts"] += ("peers",)
-    if options["duration"] and "hardware" not in chosen:
+    if options["duration"] and "hardware" not in requested_parts:
         raise UsageError("--duration needs --only hardware or --row")
     if set(options["parts"]) == {"hardware"}:
         for name in ("nodes", "rounds", "seconds", "quick"):
             if options.get(name):
                 raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
-    if "writers" in chosen:
+    if "writers" in requested_parts:
+        # The part `writers` has its own fields for these two options, with other defaults.
         options |= {"writer_nodes": options["nodes"], "writer_counts": options["outstanding"]}
     if options["value_bytes"] and "matrix" not in options["parts"]:
         raise UsageError("--value-bytes needs --only matrix")
@@ -240,7 +248,9 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
     if programs:
         if dash or any(options[name] for name in ("nodes", "rounds", "seconds")):
             note("--programs ignores --dash, --nodes, --rounds and --seconds")
+        # With no cluster sizes, the bench runs only the two programs. None keeps --nodes from overriding that.
         return execute(partial(PaperBench, nodes=()), paper_sections, options | {"nodes": None})
+    # With --dash, a terminal app runs the bench, and draws the curves meanwhile.
     run = None
     if dash:
         from dashboard.cli.common.screens import look_of, require_terminal
@@ -447,6 +457,7 @@ def dlog_command(*, emulated: bool, **options: Any) -> int:
         quick_defaults = {"nodes": (5,), "rounds": 2}
         return execute(machines.EmulatedDlogBench, machines.sections, options, quick=quick_defaults)
     if options["on"] and not options["parts"]:
+        # All parts but `failover`, which does not work with --on.
         options["parts"] = ("speed", "leader", "quorums", "split")
     return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5, "least_s": 0})
 
@@ -581,6 +592,7 @@ def wal_command(*, peers: bool, batching: bool = False, **options: Any) -> int:
     if batching:
         from cluster.bench.replication import batching as queueing
 
+        # Refuse these options if they are given, and remove them: `BatchingBench` has no such fields.
         flag_by_option = {
             "core": "core",
             "rounds": "rounds",

@@ -1,4 +1,7 @@
-"""`raftdeck claims`: what the source documents say, and what raftdeck found."""
+"""`raftdeck claims`: what the source documents say, and what raftdeck found.
+
+A run is a command whose measurement decides some claims. A finding is a claim with its verdict.
+"""
 
 import shutil
 from pathlib import Path
@@ -100,10 +103,12 @@ def claims_command(
     if as_json:
         print_json(claims_page.as_document(shown))
     else:
+        # Use the terminal's width, within limits that keep the text readable.
         width = min(110, max(60, shutil.get_terminal_size().columns))
         show = click.echo if run or markdown else click.echo_via_pager
         show(claims_page.as_text(shown, width))
     if markdown:
+        # The page has all claims with the stored results, whatever SOURCE and --verdict select.
         page = claims_page.as_markdown(claims.findings(all_claims, stored, {}))
         write_output(markdown, CLAIMS_PAGE, page, tell=note)
     is_complete = all(

@@ -1,4 +1,8 @@
-"""Runs each command once, and keeps the rows that it prints: for `claims --run` and scripts/performance.py."""
+"""Takes the measurements for `claims --run` and scripts/performance.py.
+
+A run (`Run`) is a raftdeck command whose results decide some claims. A `Measurement` holds the rows of its JSON
+output, with facts about the machine. A quick run is a shortened one, which gives results but no verdicts.
+"""
 
 import json
 import os
@@ -41,7 +45,10 @@ _WITHOUT_FILES: Final = ("sim", "check", "peers")
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """Runs commands in `directory`. `commit` is taken once, because writing results changes a checkout."""
+    """Runs raftdeck commands in the scratch `directory`, and prints their progress with `say`.
+
+    `commit` is the measured Git commit. The caller reads it once, because writing results modifies the checkout.
+    """
 
     directory: Path
     commit: str | None
@@ -49,11 +56,15 @@ class Runner:
     say: Callable[[str], None]
     program: Sequence[str] = PROGRAM
     facts: Mapping[str, float] = field(default_factory=dict)
-    """They are stored with those of the machine."""
+    """Further facts to store in each measurement, beside those of the machine."""
 
     def measure(self, run: Run) -> Measurement:
-        """Run a command, without its optional flags if the machine lacks something. Raises `CommandError`."""
+        """Run the command of `run`, and return its measurement. Raises `CommandError`.
+
+        Its optional flags need other products. If the machine lacks one (`Exit.UNFIT`), repeat it without them.
+        """
         quick = self.quick and bool(run.quick)
+        # [1:] drops the word "raftdeck".
         words = run.command.split()[1:] + (run.quick.split() if quick else [])
         if run.optional:
             try:
@@ -79,7 +90,8 @@ class Runner:
             raise CommandError(Exit.UNFIT if code == Exit.UNFIT else Exit.UNKNOWN, text) from None
         if document.get("verdict") == "unknown":
             raise CommandError(Exit.UNKNOWN, f"`{command}` could not check its run; run it again.")
-        if code == Exit.FAILED and "ratios" in document:  # a failed scenario may refute a claim
+        # Only a bench's report has "ratios". A failed scenario is a valid result, which may refute a claim.
+        if code == Exit.FAILED and "ratios" in document:
             text = f"`{command}` found a wrong result, so its measurements do not count; run it to see the failed check."
             raise CommandError(Exit.FAILED, text)
         load_before_and_after = facts.pop("load_before"), round(os.getloadavg()[0], 2)
@@ -121,7 +133,7 @@ class Runner:
 
 
 def _end(child: subprocess.Popen[bytes]) -> None:
-    """Let a command stop its nodes and remove its files. Kill it if that takes too long."""
+    """Send SIGTERM, so that the command stops its nodes and removes its files. Kill it if that takes too long."""
     child.terminate()
     wait_or_kill(child, CLEAN_UP_S_MAX)
 
@@ -156,7 +168,10 @@ def _why_keep_old(name: str, old: Measurement, new: Measurement) -> str:
 def measure_all(
     runner: Runner, wanted: Mapping[str, Run], stored: dict[str, Measurement], out: Path | None
 ) -> tuple[dict[str, Measurement], dict[str, str]]:
-    """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
+    """Measure each wanted run. Return the new measurements and the errors of failed runs, both by the run's name.
+
+    A new measurement also goes into `stored` and the file `out`, unless the stored one is better.
+    """
     runs = {}
     failures = {}
     for number, (name, run) in enumerate(wanted.items(), 1):

@@ -44,9 +44,10 @@ def execute(
     quick: Mapping[str, Any] | None = None,
     run: Callable[[Any, Say], BenchReport] | None = None,
 ) -> int:
-    """Make a bench of the options, run it, and print its report. Return the exit code.
+    """Build a bench by calling `make` with the given options, run it, and print its report. Return the exit code.
 
-    `quick` has the defaults with `--quick`. With the option `--data`, the bench gets a scratch directory.
+    `sections` lays out the report. `quick` holds the defaults under `--quick`. `run` replaces the usual `run_bench`.
+    If the command declares `--data`, the bench gets a scratch directory, even if the user gave no value.
     """
     from cluster.bench.harness import run_bench
 
@@ -58,12 +59,16 @@ def execute(
         run = run or partial(run_bench, open_to=options.get("open_to") or OWNER)
         report = run(make(**fields), note)
     if options.get("quick"):
+        # Mark the report, so that readers such as `raftdeck claims` know that the run was shortened.
         report = replace(report, machine={**report.machine, "quick": True})
     return conclude(report, list(sections(report)), options)
 
 
 def conclude(report: BenchReport, sections: Sequence[Section], options: Mapping[str, Any]) -> int:
-    """Print a report, and write the files that the options name. Return the exit code."""
+    """Print a report, and write the files that the options name. Return the exit code.
+
+    Each of the report's ratios is either a speed goal, which may be missed, or a check of correctness.
+    """
     from cluster.bench.page import BAR, as_html, as_svg, as_text
 
     if options["as_json"]:
@@ -97,6 +102,7 @@ def scratch(data: Path | None) -> Iterator[Path]:
     """Yield a temporary directory below `data`, or below the state directory, and remove it afterwards."""
     from cluster.common.files.paths import default_data_dir
 
+    # The state directory is two levels above the data directory of any cluster, whatever its name.
     parent = (data or default_data_dir("x").parent.parent).absolute()
     try:
         parent.mkdir(parents=True, exist_ok=True)

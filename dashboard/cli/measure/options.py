@@ -1,4 +1,4 @@
-"""The options that benches share. One without a value leaves the default of its bench."""
+"""The options that benches share. If an option is not given, the bench uses its own default."""
 
 import contextlib
 from collections.abc import Sequence
@@ -25,24 +25,24 @@ def count_option(*names: str, least: int = 1, most: int | None = None, text: str
 
 
 def rounds_option(default: str = "5; --quick: 3", most: int = 100) -> Decorator:
-    """Return `--rounds`. `default` is for its help."""
+    """Return the option `--rounds`. `default` is only text for its help; the bench has the real default."""
     return count_option("--rounds", most=most, text=f"How often to repeat. [{default}]")
 
 
 def choices_option(name: str, field: str, choices: Sequence[str], text: str) -> Decorator:
-    """Return an option that may be given more than once."""
+    """Return a repeatable option that takes one of `choices`. Its values go to the parameter `field`."""
     return click.option(name, field, multiple=True, type=click.Choice(choices), help=text)
 
 
 def parts_option(*parts: str) -> Decorator:
-    """Return `--only`."""
+    """Return the option `--only`, which selects some of these parts of a bench."""
     return choices_option(
         "--only", "parts", parts, "Run only this part; may be given more than once."
     )
 
 
 def numbers_option(name: str, most: int, text: str) -> Decorator:
-    """Return an option for numbers with commas between them. Its value is sorted, and has each once."""
+    """Return an option for comma-separated numbers from 1 to `most`. Its value is sorted, without duplicates."""
 
     def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
         if value is None:
@@ -51,6 +51,7 @@ def numbers_option(name: str, most: int, text: str) -> Decorator:
         return tuple(sorted(numbers))
 
     def number_of(word: str) -> int:
+        """Read one number. It may have a suffix that fits the unit in the option's name, as in `--value-bytes 1KiB`."""
         with contextlib.suppress(ValueError):
             if 1 <= (number := read_whole(word, unit_in_name(name))) <= most:
                 return number
@@ -73,7 +74,7 @@ def amount_option(
 
 
 def seconds_option(default: str) -> Decorator:
-    """Return `--seconds`. `default` is for its help."""
+    """Return the option `--seconds`. `default` is only text for its help; the bench has the real default."""
     return amount_option("--seconds", 0.1, 60, f"Length of each measurement. [{default}]")
 
 

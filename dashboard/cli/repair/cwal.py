@@ -93,6 +93,7 @@ def convert(
             else:
                 conversion = from_cwal(fs, [source, *copies], target, salvage=salvage)
         except BaseException as error:
+            # After `LeftoverError`, the partial file is from an earlier conversion, and belongs to the user.
             if not isinstance(error, LeftoverError):
                 _remove(f"{target}.partial")
             raise
@@ -165,6 +166,7 @@ def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
                     size += len(entry.data)
                 damages = [asdict(damage) for damage in mirror.damages]
                 differing = [asdict(damage) for damage in mirror.differing]
+    # `damages`: one copy lacks an entry that another has. `differing`: two copies have valid but different entries.
     if stop.damaged or differing:
         verdict = "damaged"
     elif damages:
@@ -235,6 +237,7 @@ def _dump_entries(
                 document["data"] = data.hex()
             click.echo(json.dumps(document))
         else:
+            # A preview of the first bytes, with a dot for each one that is not printable ASCII.
             text = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in data[:48])
             click.echo(f"{entry.offset:<12} {len(entry.data):>10}  {text}")
             if as_hex:

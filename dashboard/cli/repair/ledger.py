@@ -1,4 +1,9 @@
-"""`raftdeck ledger`: signed heads, proofs, and the check of every byte."""
+"""`raftdeck ledger`: audits the ledger, an append-only storage engine whose entries form a Merkle tree.
+
+A head is the ledger's size and Merkle root, signed by the leader. A proof is the list of hashes which shows that an
+entry is in the ledger, or that the ledger continues an earlier head. Each node has a ledger for each Raft group.
+A ledger has ended if the cluster has switched to another engine; its files are kept.
+"""
 
 from base64 import b64encode
 from collections.abc import Iterator
@@ -51,6 +56,7 @@ def ledger() -> None:
 @json_option
 def head(**options: Any) -> None:
     """Print the size and the Merkle root of the ledger, signed by the leader. This is always JSON."""
+    # Every proof includes the head, so ask for that of the empty key.
     print_json({"schema": _SCHEMA, **msgspec.to_builtins(_fetch_proof(b"", options).head)})
 
 
@@ -105,7 +111,7 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
     directories = list(_ledger_directories(cluster))
     ledgers: dict[Path, CheckedLedger] = {}
     flaws: dict[Path, str] = {}
-    trees: dict[Path, MerkleTree] = {}
+    active_trees: dict[Path, MerkleTree] = {}
     for directory in directories:
         try:
             if directory.suffix == DAMAGED:
@@ -114,8 +120,8 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
                 )
             ledgers[directory] = checked = CheckedLedger(directory)
             if not _has_ended(directory):
-                _require_same(directory, checked.tree, trees)
-                trees[directory] = checked.tree
+                _require_same(directory, checked.tree, active_trees)
+                active_trees[directory] = checked.tree
         except NewerFormatError as error:
             raise CommandError(Exit.UNFIT, str(error)) from None
         except (EngineError, OSError) as error:
@@ -123,8 +129,8 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
     is_outdated = False
     if since and earlier:
         all_ended = all(map(_has_ended, directories))
-        misses, is_outdated = _check_against_head(ledgers, earlier, since, all_ended=all_ended)
-        flaws |= misses
+        head_flaws, is_outdated = _check_against_head(ledgers, earlier, since, all_ended=all_ended)
+        flaws |= head_flaws
     _print_ledgers(directories, ledgers, flaws, as_json=as_json)
     if flaws:
         raise CommandError(
@@ -199,8 +205,10 @@ def _check_against_head(
         except (EngineError, OSError) as error:
             errors[directory] = str(error)
     matching = ledgers.keys() - errors.keys()
+    # Only ended ledgers continue the head, so it is outdated; that is no flaw of the active ledgers.
     if matching and not all_ended and all(map(_has_ended, matching)):
         return {}, True
+    # The active ledgers, or the ended ones if there is no active one.
     relevant = {directory for directory in ledgers if _has_ended(directory) == all_ended}
     # A node has a ledger for each group, and the head belongs to only one of them.
     matching_nodes = {directory.parent for directory in matching & relevant}
@@ -229,6 +237,7 @@ def _ledger_directories(cluster: str | None) -> Iterator[Path]:
     except CommandError:
         if cluster is None:
             raise
+        # The cluster is not running, so find its files by its path or name.
         data_dir = Path(cluster) if names_directory(cluster) else default_data_dir(cluster)
     spec = load_spec(data_dir)
     if spec is None:
@@ -252,6 +261,7 @@ def _ledger_directories(cluster: str | None) -> Iterator[Path]:
 
 def _read_earlier_head(path: Path | None) -> SignedHead | None:
     """Read the signed head that `--since` names; None without that option."""
+    # Every ledger command calls this, so a missing signature library is reported here, even without --since.
     require_extra("engines", "nacl")
     try:
         return None if path is None else read_head(path, content=read_text(path).encode())
@@ -260,7 +270,7 @@ def _read_earlier_head(path: Path | None) -> SignedHead | None:
 
 
 def _fetch_proof(key: bytes, options: dict[str, Any]) -> Proof:
-    """Fetch the proof for a key from the cluster, and verify it. Raises `CommandError` if it is invalid."""
+    """Fetch and verify the proof for a key, also against the head of `--since`. Raises `CommandError` if invalid."""
     earlier = _read_earlier_head(options["since"])
     with store_of(attach(options["cluster"]), options["timeout"], "nothing was read") as store:
         proof = store.do(ReadProof(key, earlier.size if earlier else 0)).proof

@@ -29,7 +29,7 @@ hex_option = click.option(
 
 
 def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add DIR, which may also select one node of `--cluster`."""
+    """Decorate a command with `--cluster` and the argument DIR: a path, or a selector of exactly one node."""
 
     def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
         found = directories_of(context, [given])
@@ -41,7 +41,7 @@ def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def directories_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add one or more DIR, each of which may also select nodes of `--cluster`; see `directories_of`."""
+    """Decorate a command with `--cluster` and one or more paths or node selectors; `directories_of` resolves them."""
     argument = click.argument("directories", metavar="DIR|NODE...", nargs=-1, required=True)
     return argument(_with_cluster(function))
 
@@ -61,7 +61,7 @@ def directories_of(context: click.Context, words: Sequence[str]) -> list[str]:
 
     A word that is both counts as a path, unless --cluster is given.
     """
-    if context.resilient_parsing:
+    if context.resilient_parsing:  # click only parses for Tab completion
         return list(words)
     from cluster.emulator.status.selectors import is_selector
 
@@ -85,7 +85,7 @@ def directories_of(context: click.Context, words: Sequence[str]) -> list[str]:
 
 
 def _nodes(cluster: str, selector: str) -> list[str]:
-    """Return the names of the selected nodes. Names and `all` need no running cluster."""
+    """Return the names of the selected nodes. A node's name or number, and `all`, need no running cluster."""
     if re.fullmatch(r"[nN]?[0-9]{1,9}", selector):
         return [NUMBERED(int(selector.lstrip("nN")))]
     from cluster.emulator.spec import load_spec
@@ -95,7 +95,7 @@ def _nodes(cluster: str, selector: str) -> list[str]:
     stored = find_stored(cluster)
     if selector.lower() == "all" and (spec := load_spec(stored.data_dir)):
         return [spec.names(node) for node in spec.node_ids]
-    if stored.holder is None:
+    if stored.holder is None:  # no supervisor runs
         raise CommandError(
             Exit.NO_CLUSTER,
             f"selector {selector!r} needs a running cluster, and {stored.name} is stopped; use a"
@@ -112,7 +112,8 @@ def _node_directory(cluster: str, node: str) -> str:
 
     data_dir = find_stored(cluster).data_dir
     directory = data_dir / node
-    if node == "n0" and (spec := load_spec(data_dir)):  # no other name needs an intact spec
+    # Only n0 has a directory with another number, which the spec knows. Other names work with a damaged spec too.
+    if node == "n0" and (spec := load_spec(data_dir)):
         directory = spec.node_dir(spec.names.number(node))
     if not directory.is_dir():
         existing = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
@@ -143,12 +144,11 @@ def log_directory(given: str) -> str:
     except OSError as error:
         hint = "" if "/" in given else "; name a directory, or a node such as n1, leader or down"
         raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}{hint}") from None
-    marker_files = (
-        () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)
-    )  # a cluster has a LOCK too
+    # These files identify a log without segments, except in a cluster's directory, which has a LOCK file too.
+    marker_files = () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)
     has_segments = any(segment_number(name) or spare_number(name) for name in names)
     if not has_segments and not any(name in marker_files for name in names):
-        if fs.exists(f"{given}/../{LAYOUT_FILE}"):
+        if fs.exists(f"{given}/../{LAYOUT_FILE}"):  # only a cluster of real servers has this file
             raise CommandError(
                 Exit.USAGE, f"{given}: raftdeck cannot read the log of a real server"
             )
@@ -158,9 +158,9 @@ def log_directory(given: str) -> str:
 
 @contextmanager
 def as_command_errors(where: str) -> Iterator[None]:
-    """Turn what reading a log may raise into the error of a command.
+    """Turn the errors of reading a log into a `CommandError` with the fitting exit code.
 
-    `where` is named if the error does not say which file it was.
+    `where` is the path for the message if the error names no file.
     """
     try:
         yield
@@ -169,7 +169,7 @@ def as_command_errors(where: str) -> Iterator[None]:
     except WalError as error:
         raise CommandError(Exit.FAILED, str(error)) from None
     except OSError as error:
-        if is_of_output(error):
+        if is_of_output(error):  # printing failed, which says nothing about the log
             raise
         raise CommandError(Exit.USAGE, f"{error.filename or where}: {error.strerror}") from None
 
@@ -192,11 +192,11 @@ class WatchedFilesystem(OsFilesystem):
 
     @override
     def open_read(self, path: str) -> ReadFile:
-        """See `ReadFilesystem.open_read`."""
+        """Open a file for reading, and count its reads in the progress line."""
         return _WatchedFile(super().open_read(path), self.advance)
 
     def phase(self, text: str) -> None:
-        """Show this text from now on. The count of bytes would mislead if files are read repeatedly."""
+        """Show the name of a phase, and stop showing the byte count, which misleads if files are read repeatedly."""
         self._has_phases = True
         self.show(text)
 
@@ -209,7 +209,7 @@ class WatchedFilesystem(OsFilesystem):
 
 
 class _WatchedFile:
-    """`ReadFile` whose reads are counted."""
+    """Wraps a `ReadFile`, and passes the number of bytes of each read to `advance`."""
 
     def __init__(self, file: ReadFile, advance: Callable[[int], None]) -> None:
         self._file = file
@@ -226,7 +226,7 @@ class _WatchedFile:
 def print_document(
     document: Document, lines: Callable[[Document], Iterator[str]], *, as_json: bool
 ) -> None:
-    """Print a document as JSON, or as lines for a person."""
+    """Print a command's result as JSON, or as the text that `lines` makes of it."""
     if as_json:
         print_json(document)
     else:
