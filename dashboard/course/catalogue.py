@@ -1,4 +1,8 @@
-"""The lessons and tracks that come with raftdeck, and how a name finds one."""
+"""The lessons and tracks that come with raftdeck, and how to find one by name.
+
+A lesson is a TOML file of steps. A part is a named section of a lesson that can be taken alone; its `PartPath` is the
+lesson's path plus the part's name. A track is a sequence of lessons. `where` is the name or path that the user typed.
+"""
 
 import ast
 import difflib
@@ -46,14 +50,15 @@ def tracks() -> dict[str, Track]:
 
 
 def chaos_scripts() -> dict[str, str]:
-    """Return the subject of each chaos script, by the name of its file."""
-    paths = sorted(SCRIPTS.glob("[a-z]*.py"))
+    """Return the docstring of each chaos script, by the name of its file, without running the script."""
+    paths = sorted(SCRIPTS.glob("[a-z]*.py"))  # not the helper module, whose name begins with "_"
     return {path.name: ast.get_docstring(ast.parse(path.read_bytes())) or "" for path in paths}
 
 
 def find_all(where: str) -> list[Path]:
     """Return the files for "all", a track, or one lesson (see `find`)."""
     if where == "all":
+        # Keep the order of the tracks, and take a lesson only once if several tracks have it.
         names = dict.fromkeys(name for track in tracks().values() for name in track.lessons)
         return [course()[name] for name in names]
     track = tracks().get(where)
@@ -80,12 +85,13 @@ def find(where: str) -> Path:
 
 
 def source_of(where: str) -> bytes:
-    """Return the file of a lesson. For a part, make a file that has only this part."""
+    """Return the TOML source of a lesson. For a part, generate the source of a lesson with only that part."""
     path = find(where)
     if not isinstance(path, PartPath):
         return path.read_bytes()
     document = msgspec.to_builtins(load(path))
-    del document["name"]
+    del document["name"]  # a lesson gets its name from its file
+    # In TOML, the top-level keys must come before all tables.
     steps = document.pop("step")
     cluster = document.pop("cluster", None)
     lines = list(_assignments(document))
@@ -104,7 +110,7 @@ def _assignments(table: dict[str, Any]) -> Iterator[str]:
 
 
 def _toml(value: Any) -> str:
-    """Return a value in TOML. Texts with line breaks or backslashes become literal strings, which are easier to edit."""
+    """Format a value as TOML. Text with line breaks or backslashes becomes a literal string, to be easy to edit."""
     if isinstance(value, dict):
         return f"{{ {', '.join(_assignments(value))} }}"
     if isinstance(value, list | tuple):
@@ -115,11 +121,14 @@ def _toml(value: Any) -> str:
         return f"'{value}'"
     if isinstance(value, float):
         return repr(value)  # JSON has no `inf`
-    return json.dumps(value, ensure_ascii=False)
+    return json.dumps(value, ensure_ascii=False)  # the remaining types look the same in JSON
 
 
 def is_finished(lesson: Lesson, finished: Collection[str]) -> bool:
-    """Tell whether a lesson is done, as a whole or part by part. `finished` has the names of completed lessons and parts."""
+    """Tell whether a lesson is done, as a whole or part by part.
+
+    `finished` has the names of completed lessons and parts.
+    """
     parts = [part.name for part in lesson.parts]
     return lesson.name in finished or (bool(parts) and all(name in finished for name in parts))
 

@@ -1,4 +1,4 @@
-"""Presents a lesson that has no cluster: its text fills the terminal, and single keys go on."""
+"""Presents a lesson that has no cluster: its text fills the terminal, and one key press shows the next step."""
 
 import contextlib
 import os
@@ -18,7 +18,7 @@ _NEXT: Final = (b"\x1b[6~", b"\x1b[C", b"\x1bOC", b"\x1b[B", b"\x1bOB", b"n", b"
 
 @contextlib.contextmanager
 def single_keys() -> Iterator[None]:
-    """Let the terminal pass keys at once, and not echo them. Unread keys are dropped at the end."""
+    """Within the block, read keys without waiting for Enter and without echo. Unread keys are dropped at the end."""
     before = termios.tcgetattr(sys.stdin)
     tty.setcbreak(sys.stdin)
     try:
@@ -29,20 +29,21 @@ def single_keys() -> Iterator[None]:
 
 
 class Room(Learner):
-    """An audience that predicts aloud. Use it within `single_keys`."""
+    """The audience of a presentation. It answers questions aloud, and types nothing. Use it within `single_keys`."""
 
     def __init__(self) -> None:
-        super().__init__(waits=False)
+        super().__init__(waits=False)  # no prompts; `pause` waits for a key instead
 
     @property
     @override
     def is_attended(self) -> bool:
-        """Always true."""
+        """Whether a person is there: always true in a presentation."""
         return True
 
     @override
     def predict(self, step: Step) -> None:
         """Show the question, and let the room discuss it."""
+        # A question that asks for a number has no choices to list.
         question = step.ask if step.number else f"{step.ask}\n\n  {choices(step)}"
         self.say(question, "question")
         self.pause()
@@ -55,11 +56,12 @@ class Room(Learner):
     @override
     def pause(self, hint: str = "n: next") -> None:
         """Wait for a key that means "next". Raises `LeftError` if the presenter quits."""
-        super().pause()
-        with contextlib.suppress(termios.error):  # then the read below ends the lesson
+        super().pause()  # only ends the current output, because `waits` is false
+        with contextlib.suppress(termios.error):  # without a terminal, the read ends the lesson
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an early key must not skip a result
         self.progress(f"q: quit · {hint}")
         try:
+            # One key can be several bytes, as an arrow's escape sequence is.
             while not (key := os.read(sys.stdin.fileno(), 64)).startswith(_NEXT):
                 if key[:1] in (b"", b"q", b"\x04"):  # end of input, q, or Ctrl-D
                     raise LeftError

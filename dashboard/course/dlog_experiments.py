@@ -1,4 +1,8 @@
-"""The experiment with a load of records. It names the disks that the laboratory shows as busy."""
+"""The experiment that shows which disks are busy while a load appends records to the distributed log.
+
+Each open partition of that log has a sequencer, the node that orders its records. A frame is the cluster's status at
+one moment, and its knobs are the settings of the cluster and the load. The `Lab` runs a lesson's cluster and commands.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -14,7 +18,7 @@ from dashboard.presenter.pages.lab.effects import SETTLE_MS, SPAN_MS
 from dashboard.presenter.view import Measured
 
 BATCHES_MIN: Final = 20
-"""With a copyset for each batch, so many batches miss one of five nodes once in 10 million times."""
+"""If each batch has its own copyset, the chance that this many batches miss one of five nodes is 1 in 10 million."""
 ATTEMPTS: Final = 5
 """A new sequencer spoils a measurement: until then, it stored records as the other nodes do."""
 
@@ -23,7 +27,8 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
     """Run a command of `raftdeck`. Then name the sequencers, and the nodes that store new records."""
     yield f"$ raftdeck {command}"
     lab.must(command)
-    if command.startswith("dlog "):  # later figures are not the effect of the last knob
+    # Mark a change of the log, so that the dashboard does not attribute its effects to the last knob change.
+    if command.startswith("dlog "):
         with lab.cluster.as_step(LOG_STEP):
             lab.cluster.mark(command)
     knobs = lab.cluster.frame().knobs
@@ -34,6 +39,7 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
     attempts = 0
     while True:
         start = lab.wait_for(lambda frame: bool(sequencers(frame)))
+        # Let the cluster settle, and then measure from `first` to `last`.
         first = _after(lab, start, SETTLE_MS, knobs.writers)
         last = _after(lab, first, SPAN_MS, BATCHES_MIN * knobs.writers)
         if _terms(start) == _terms(last):  # no sequencer has changed during the measurement
@@ -44,16 +50,17 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
             break
     new_bytes = _written(last) - _written(first)
     partitions_by_sequencer = sequencers(last)
-    busy = sorted(
-        node for node in new_bytes if new_bytes[node] >= knobs.value_bytes
-    )  # a seal writes less
+    # A disk is busy if it has stored at least one record. Sealing a partition writes less than that.
+    busy = sorted(node for node in new_bytes if new_bytes[node] >= knobs.value_bytes)
     idle = [node_frame.node for node_frame in last.nodes if node_frame.node not in busy]
     seconds = (last.unix_ms - first.unix_ms) / 1000
     rates = tuple(
         (node_frame.node, new_bytes[node_frame.node] / seconds) for node_frame in last.nodes
     )
+    # Let the dashboard show the same rates. There are no other metrics from before or after.
     lab.measured.append(Measured(last.unix_ms, last.unix_ms, None, (), disks=rates))
     names = last.names.join
+    # `filter` drops the id 0, which stands for a partition without a sequencer.
     yield f"open partitions: {partitions_by_sequencer.total()} · sequencers: {names(sorted(filter(None, partitions_by_sequencer)), ' ')}"
     disk_state = "is idle" if partitions_by_sequencer.keys().isdisjoint(busy) else "writes"
     sequencer_remark = (
@@ -63,7 +70,10 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
 
 
 def _after(lab: Lab, start: ClusterFrame, time_ms: int, records: int) -> ClusterFrame:
-    """Wait until `time_ms` have passed and `records` more are acknowledged. Return a frame in which all nodes report."""
+    """Wait until `time_ms` have passed since `start`, and `records` more records are acknowledged.
+
+    Return a frame that has a report from every node, so that no disk is missing from the measurement.
+    """
     goal = (start.load.acked if start.load else 0) + records
 
     def is_due(frame: ClusterFrame) -> bool:

@@ -66,8 +66,8 @@ class DurableKV:
     def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
         """Open or create a store. Raises the errors of `open_wal`."""
         self._items: dict[bytes, bytes] = {}
-        self._bytes = 0
-        self._logged_bytes = 0
+        self._bytes = 0  # the size of all keys and values
+        self._logged_bytes = 0  # the size of the log, including overwritten values
         self._lock = threading.Lock()
         self._pending: deque[tuple[PendingAppend, list[bytes]]] = deque()
         """Logged operations that are not visible yet, in the order of the log. They become visible in
@@ -101,7 +101,7 @@ class DurableKV:
         return self._items.get(key)
 
     def items(self) -> Mapping[bytes, bytes]:
-        """Return a copy of everything."""
+        """Return a copy of all keys and values."""
         with self._lock:
             return dict(self._items)
 
@@ -129,6 +129,7 @@ class DurableKV:
     def compact(self) -> None:
         """Log the whole dictionary again, and trim the old records."""
         with self._lock:
+            # Apply all pending writes first. Otherwise the copy would lack them, and the trim would lose them.
             self._wal.flush()
             self._apply_durable()
             last_old_index = self._wal.last_index
@@ -139,7 +140,7 @@ class DurableKV:
             self._logged_bytes = self._bytes
 
     def close(self) -> None:
-        """Stop cleanly. After that, any damage to the log is recognised as damage."""
+        """Close the log cleanly, so that the next open cannot mistake damage at its end for a torn write."""
         self._wal.close()
 
     # ---- inside ----------------------------------------------------------------------------
@@ -158,13 +159,13 @@ class DurableKV:
             self.compact()
 
     def _apply_durable(self) -> None:
-        """Apply the operations that became durable. The caller holds the lock."""
-        while self._pending and self._pending[0][0].done:
+        """Apply the operations that became durable, in the order of the log. The caller holds the lock."""
+        while self._pending and self._pending[0][0].done:  # the oldest append has finished
             pending, records = self._pending.popleft()
             try:
-                pending.wait()
+                pending.wait()  # returns at once, or raises if the append has failed
             except WalError:
-                continue  # its own writer gets the error
+                continue  # the thread that submitted it gets the error in `_write`
             for record in records:
                 self._apply(record)
 
@@ -184,7 +185,7 @@ class DurableKV:
 
 
 def _encode(op: int, key: bytes, value: bytes) -> bytes:
-    """Return an operation as a record, in the format at the top of this file."""
+    """Return an operation as a log record: u8 operation, u32 key length, key, value."""
     key = as_bytes("key", key)
     value = as_bytes("value", value)
     return _HEAD.pack(op, len(key)) + key + value
@@ -230,7 +231,7 @@ def write_command(directory: str, *, unsafe: bool) -> None:
     """Write keys until the process is killed. Print the number of each acknowledged key."""
     store = DurableKV(OsFilesystem(), directory)
     unlogged: list[tuple[bytes, bytes]] = []
-    number = len(store)
+    number = len(store)  # continue after the keys of an earlier run
     while True:
         number += 1
         key = b"key %d" % number

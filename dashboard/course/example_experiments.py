@@ -1,4 +1,7 @@
-"""Experiments with the example nodes quorum_node.py and gossip_node.py. None of them uses real time."""
+"""Experiments with the example nodes quorum_node.py and gossip_node.py. None of them uses real time.
+
+An experiment yields the lines that a lesson shows. In the quorum node, a read waits for R replicas and a write for W.
+"""
 
 import argparse
 import io
@@ -35,7 +38,7 @@ class _Message(NamedTuple):
 
 
 class _HeldNode(Node):
-    """A node whose messages wait in a list."""
+    """A quorum node whose outgoing messages wait in the shared list `held`, until the experiment delivers them."""
 
     def __init__(self, name: str, flags: argparse.Namespace, held: list[_Message]) -> None:
         super().__init__({"node_id": name, "node_ids": ["n0", "n1", "n2"], "seed": 1}, flags)
@@ -57,12 +60,12 @@ def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
     history = io.StringIO()
     flags = argparse.Namespace(r=2, w=2, wait=wait)
     nodes = {name: _HeldNode(name, flags, held) for name in ("n0", "n1", "n2")}
-    recorder = HistoryRecorder(history, count().__next__, "register")
+    recorder = HistoryRecorder(history, count().__next__, "register")  # a counter is the clock
 
     def ask(node: str, value: int | None, is_late: Callable[[_Message], bool]) -> str:
-        """Send a write of `value`, or a read if it is None, and deliver all messages that are not late.
+        """Send a write of `value`, or a read if it is None, to `node`, and deliver the messages that follow.
 
-        Return a line with the outcome and the value at each node.
+        Messages for which `is_late` is true stay in `held`. Return a line with the outcome and the value at each node.
         """
         kind = "read" if value is None else "write"
         process = recorder.invoke(kind, "x", value)
@@ -74,7 +77,7 @@ def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
             held.remove(message)
             if message.dest in nodes:
                 nodes[message.dest].receive(message.src, message.body)
-            else:
+            else:  # the reply to the client
                 recorder.ok(process, message.body.get("value", value))
                 result = f"returns {message.body['value']}" if value is None else "is acknowledged"
         copies = (
@@ -84,8 +87,11 @@ def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
         return f"{outcome:<40}{' '.join(copies)}"
 
     def is_put_of_n0(message: _Message) -> bool:
+        """Tell whether n0 sends this message to store a value on another replica."""
         return message.src == "n0" and message.dest != "n0" and message.body["type"] == "put"
 
+    # The write of 1 reaches all replicas, but the write of 2 only n0. The first read sees 2 at n0.
+    # The second read hears only from n1 and n2, which still have 1.
     yield ask("n0", 1, lambda _: False)
     yield ask("n0", 2, is_put_of_n0)
     yield ask("n0", None, is_put_of_n0)
@@ -106,12 +112,14 @@ def spread(
     from cluster.testing.sim.guests.world import run_guest
     from cluster.testing.sim.world.network import LinkProfile
 
+    # -I and -S: Python ignores the user's environment and site packages.
     words = [sys.executable, "-I", "-S", str(EXAMPLES["gossip"])]
     words += ["--every", str(every_ms), "--peers", str(peers)]
+    # One client per node. After the last request, the gossip gets 15 rounds, and at least 3 s, to converge.
     traffic = Traffic("broadcast", _RATE, NODES, settle_s=max(3, 15 * every_ms / 1000))
-    links = LinkProfile(MS, 2 * MS, 0)
+    links = LinkProfile(MS, 2 * MS, 0)  # a delay of 1 ms plus up to 2 ms, without a long tail
     with Processes(command_for(words)) as processes:
-        plan = GuestPlan(1, NODES, traffic, _SECONDS * SECOND, links)
+        plan = GuestPlan(1, NODES, traffic, _SECONDS * SECOND, links)  # seed 1
         run = run_guest(plan, processes, journal=True)
     if problem := run.failure.text if run.failure else run.unknown:
         raise OperationFailedError(f"the gossip did not converge: {problem}")
@@ -126,16 +134,17 @@ def spread(
 
 
 def delays_ms(run: GuestOutcome) -> list[list[float]]:
-    """Return for each update how long it took to reach its first node (0), its second, and so on.
+    """Return for each update the ms until it reached its first node (always 0), its second node, and so on.
 
-    The stable latency of `raftdeck test` knows only what reads have seen. The journal has every arrival.
+    The times come from the run's journal, which has every delivered message. Reads would show an arrival only later.
     """
     from cluster.external.maelstrom.journal import Step
 
-    first_arrival_ns = defaultdict[int, dict[int, int]](dict)
+    first_arrival_ns = defaultdict[int, dict[int, int]](dict)  # by update, then by node
     for step in run.journal:
-        if isinstance(step, Step) and step.cause is not None:
+        if isinstance(step, Step) and step.cause is not None:  # a node received a message
             body = json.loads(step.cause.body)
+            # A client's broadcast has one update, and a peer's gossip has a list.
             updates = [body["message"]] if "message" in body else body.get("updates", ())
             for update in updates:
                 first_arrival_ns[update].setdefault(step.node, step.at_ns)

@@ -3,6 +3,10 @@
 An experiment gets the lab and the values of `using`, and yields the lines that the learner sees. Those about
 one log are in `log_experiments.py`, those about messages in `raft_experiments.py`, and those about knobs in
 `knob_experiments.py`.
+
+The `Lab` has a lesson's directory and cluster. `lab.must` runs a raftdeck command that must succeed, and `lab.writer`
+writes to the cluster in the background. A frame is the cluster's status at one moment. The paper is the throughput
+paper, which compares independent write-ahead logs (WAL) with state machine replication (SMR), here Raft.
 """
 
 import heapq
@@ -43,7 +47,7 @@ from node.system import cluster_time, features
 from wal.common.installation import PACKAGES, PREFIX, ROOT
 
 OUTAGE_S: Final = 5.0
-"""How long `outage` waits for a write at least."""
+"""The minimum time that `outage` waits for a write."""
 OUTAGE_TIMEOUTS: Final = 16
 """It also waits this many times the shortest election timeout in force, which an overloaded node stretches."""
 HOURS_PER_YEAR: Final = 8_766
@@ -51,6 +55,7 @@ HOURS_PER_YEAR: Final = 8_766
 
 def outage(lab: Lab, fault: str) -> Iterator[str]:
     """Run a command, and show how long the lab's writer had to wait."""
+    # Wait for an acknowledged write, so that the fault hits a working cluster.
     lab.writer.wait(OUTAGE_S)
     frame = lab.cluster.frame()
     old_leader = frame.leader()
@@ -72,8 +77,9 @@ def stopped_clock(lab: Lab) -> Iterator[str]:
     cluster = lab.cluster
     with cluster.client() as client:
         lab.answer(client.put_nowait(b"colour", b"green", PATIENCE_S))
+        # With a stopped clock, the leader's lease never expires. Both faults outlast the wait for a new leader.
         (old_leader,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
-        client.get(b"colour", PATIENCE_S, mode=LEASE)  # only such a read begins a lease
+        client.get(b"colour", PATIENCE_S, mode=LEASE)  # only a lease read starts the lease
         cluster.net.isolate(old_leader, seconds=2 * PATIENCE_S)
         yield f"the colour is green; the clock of n{old_leader} is stopped, and n{old_leader} is cut off"
         lab.answer(client.put_nowait(b"colour", b"yellow", PATIENCE_S))
@@ -98,7 +104,7 @@ def elections(lab: Lab, rounds: Annotated[int, Meta(ge=1, le=100)]) -> Iterator[
 
 
 def _election(lab: Lab) -> tuple[int, float]:
-    """Cause one election. Return the number of terms without a winner, and its seconds."""
+    """Pause the leader until another node leads. Return the number of terms without a winner, and the seconds."""
     cluster = lab.cluster
     old_leader, old_term = _leadership(lab.wait_for(parse_conditions("leader=1,healthy=all")))
     cluster.node.pause(old_leader, seconds=2 * PATIENCE_S)
@@ -107,14 +113,14 @@ def _election(lab: Lab) -> tuple[int, float]:
     seconds = time.monotonic() - began
     cluster.node.resume(old_leader)
     _, new_term = _leadership(frame)
-    return new_term - old_term - 1, seconds
+    return new_term - old_term - 1, seconds  # the terms between the two leaders had no winner
 
 
 def _leadership(frame: ClusterFrame) -> tuple[int, int]:
     """Return the leader and its term."""
     leader = frame.leader()
     assert leader is not None
-    state = frame.node(leader).group(0)
+    state = frame.node(leader).group(0)  # its state in the first Raft group
     assert state is not None
     return leader, state.term
 
@@ -127,6 +133,7 @@ def disk_failures(
     """Draw a random life for each disk, replace those that fail, and count the failures of a year."""
     rng = random.Random()
     failures_per_hour = 1 / (life_years * HOURS_PER_YEAR)
+    # A sorted list is a min-heap. The loop replaces the disk that fails next by a new one with its own lifetime.
     failure_times_h = sorted(rng.expovariate(failures_per_hour) for _ in range(disks))
     failures = 0
     while failure_times_h[0] < HOURS_PER_YEAR:
@@ -140,6 +147,7 @@ def disk_failures(
 
 def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host") -> Iterator[str]:
     """Run the bench of the throughput paper, and show a short table."""
+    # `refusal` returns a reason if this system lacks the feature.
     if machines == "emulated" and features.refusal("benches that read the kernel's counters"):
         yield "This bench emulates machines only on Linux. Here, all nodes share this computer's disk."
         machines = "host"
@@ -147,7 +155,7 @@ def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host"
 
 
 def _paper_on_host(lab: Lab) -> Iterator[str]:
-    """Run the paper's bench on this machine's disk, and yield a table of independent logs beside Raft."""
+    """Run the paper's bench on this machine's disk, and yield a table of throughputs: independent logs and Raft."""
     line = "bench smr-vs-wal --nodes 3,5 --rounds 3 --seconds 0.2"
     yield f"$ raftdeck {line}"
     rows = [
@@ -164,6 +172,7 @@ def _paper_on_host(lab: Lab) -> Iterator[str]:
     logs = largest["logs"]["mb_per_s"]
     grouped = largest["grouped"]["mb_per_s"]
     yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
+    # Raft writes each entry once per node, and all nodes share this disk.
     yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * largest['nodes']:,.0f} MB/s from Raft"
 
 
@@ -171,8 +180,11 @@ def _paper_emulated(lab: Lab) -> Iterator[str]:
     """Run the paper's bench on emulated machines, and yield a table for saturated NICs and saturated disks."""
     line = "bench smr-vs-wal --emulated --quick"
     yield f"$ raftdeck {line}"
+    # The bench may exit with "unknown" if this computer was too slow. Its rows are still shown, with a warning.
     rows = json.loads(lab.must(f"{line} --json", also=Exit.UNKNOWN))["rows"]
+    # The table needs only the sections "cards" (saturated NICs) and "disks".
     rows = [row for row in rows if row["section"] != "fitted"]
+    # A row has no rate if this computer slowed down too many rounds. Then take the fastest of these late rounds.
     kb_per_s = {
         (row["section"], row["nodes"], row["system"]): 1e3
         * (row["mb_per_s"] or max(row["late_rounds"]))
@@ -187,7 +199,7 @@ def _paper_emulated(lab: Lab) -> Iterator[str]:
     factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
     yield f"last row: the logs are {factor:.1f} times as fast as Raft"
     if not all(row["mb_per_s"] for row in rows):
-        yield HOSTS_FIGURES
+        yield HOSTS_FIGURES  # the warning that this computer limits the results
 
 
 def ids(
@@ -196,7 +208,7 @@ def ids(
     back_ms: Annotated[int, Meta(ge=0, le=1_000)],
 ) -> Iterator[str]:
     """Make 4,096 ids in each of 10 ms. Restart with a clock that is behind, and do that again."""
-    directory = lab.place()
+    directory = lab.place()  # a new directory, in which the counter survives the restart
     issued: list[int] = []
     now_ms = cluster_time.unix_ms()
     for _ in range(2):  # before and after the restart
@@ -220,7 +232,8 @@ def copy_source(lab: Lab) -> Iterator[str]:
     """Copy raftdeck into the lab. All later commands of the lesson run this copy."""
     for package in PACKAGES:
         shutil.copytree(ROOT / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
-    # Installed from a wheel, the packages lie inside one parent package, which a link provides.
+    # In a wheel, the packages are inside a parent package (`PREFIX`). Copy the parent's own modules too, and
+    # make the copy importable under the parent's name with a symbolic link.
     if PREFIX and not (link := lab.directory / SOURCE_PATH / ROOT.name).exists():
         for path in ROOT.glob("*.py"):
             shutil.copy(path, lab.directory / SOURCE)
@@ -253,6 +266,7 @@ def plant(
     node: Literal["reference", "full"] = "reference",
 ) -> Iterator[str]:
     """Put a new copy of the reference Raft node, or of the full one, into the lab, with one text replaced."""
+    # `own_raft.copy` does not overwrite, so first remove the copy that an earlier step has edited.
     (lab.directory / own_raft.FILES[node]).unlink(missing_ok=True)
     yield from edit(lab, own_raft.copy(node, lab.directory).name, old, new)
 
@@ -301,16 +315,16 @@ def check_call(name: str, using: Mapping[str, Any], *, has_cluster: bool) -> Non
         raise ValueError(f"{name} needs a table [cluster]")
     types = get_type_hints(experiment, include_extras=True)
     try:
-        inspect.signature(experiment).bind(None, **using)
+        inspect.signature(experiment).bind(None, **using)  # None stands for the lab
         for key, value in using.items():
             msgspec.convert(value, types[key])
     except (TypeError, msgspec.ValidationError) as error:
         takes = ", ".join(key for key in types if key not in ("lab", "_lab", "return")) or "nothing"
         raise ValueError(f"using: {error}; {name} takes: {takes}") from None
     if experiment is raft_experiments.scenario:
-        raft_experiments.part_of(**using)
+        raft_experiments.part_of(**using)  # raises if the scenario or its part does not exist
 
 
 def call(name: str, lab: Lab, using: Mapping[str, Any]) -> Iterator[str]:
-    """Run an experiment whose call was checked."""
+    """Run an experiment and return its lines. `check_call` has already validated `name` and `using`."""
     return EXPERIMENTS[name](lab, **using)

@@ -89,6 +89,7 @@ class Disk:
 
     def sync(self) -> None:
         """Ask for a sync if one is needed. Records that arrive during a sync share the next."""
+        # Equal counters mean that no sync is in flight.
         if self.syncing == self.synced < self.needed:
             self.syncing = self.stored
             emit(self.name, "wal", {"type": "sync", "msg_id": self.stored})
@@ -160,9 +161,11 @@ class Node:
         term = body["term"]
         is_from_leader = kind in ("append", "heartbeat", "snapshot")
         if term < self.term:
+            # Tell an outdated leader or pre-candidate about our term. Drop all other outdated messages.
             if is_from_leader or kind == "pre_vote":
                 self.reply(peer, {"type": "newer_term"})
             return
+        # Ignore candidates while the leader is alive, so that they cannot disrupt it (thesis 4.2.3).
         if kind in ("pre_vote", "vote") and self.has_leader():
             return
         # A pre-vote and its grant carry a term that has not begun.
@@ -173,6 +176,7 @@ class Node:
         if is_from_leader:
             self.become("follower", peer)
             self.heard_at = self.now
+        # A newer_term message only carries a term, which is handled above.
         if kind != "newer_term":
             getattr(self, f"on_{kind}")(peer, body)
 
@@ -201,6 +205,7 @@ class Node:
         """Ask for votes or pre-votes. Our own counts once our state is durable."""
         last = {"last_index": self.log.last, "last_term": self.log.term(self.log.last)}
         for peer in self.peers:
+            # `reply` holds a message until our term and vote are durable.
             self.reply(peer, {"type": kind, "term": term, **last})
         self.reply(self.name, {"type": f"{kind}_reply", "term": term, "ok": True})
 
@@ -212,6 +217,7 @@ class Node:
     def on_pre_vote(self, peer: str, body: Body) -> None:
         """Say whether we would vote in the proposed term. This promises nothing."""
         is_granted = body["term"] > self.term and self.is_up_to_date(body)
+        # A grant repeats the proposed term. A refusal carries our term, so that an outdated peer learns it.
         term = body["term"] if is_granted else self.term
         self.reply(peer, {"type": "pre_vote_reply", "term": term, "ok": is_granted})
 
@@ -271,6 +277,7 @@ class Node:
         entries = self.log.entries[prev - self.log.base :][:BATCH_MAX]
         body = {"type": "append", "prev_index": prev, "prev_term": self.log.term(prev)}
         self.send(peer, body | {"commit": self.commit, "entries": entries})
+        # Pipelining: assume that the entries arrive, so that the next ones need not wait for the reply.
         if not progress.is_probing:
             progress.next += len(entries)
 
@@ -280,6 +287,7 @@ class Node:
         if prev < self.commit:  # that entry may be compacted, but committed entries always match
             self.accept(peer, self.commit)
         elif self.log.term(prev) != body["prev_term"]:
+            # Skip our entries with a term above `prev_term`: the leader has none of these before `prev`.
             hint = min(prev - 1, self.log.last)
             while self.log.term(hint) > body["prev_term"]:
                 hint -= 1
@@ -303,6 +311,7 @@ class Node:
         progress = self.progress[peer]
         progress.match = max(progress.match, body["index"])
         progress.is_active = True
+        # The member has all entries before `next`, so probing is over.
         if progress.match + 1 >= progress.next:
             progress.next = progress.match + 1
             progress.is_probing = False
@@ -316,6 +325,7 @@ class Node:
             return
         progress = self.progress[peer]
         index = body["index"]
+        # A rejection is out of date if that index has matched since, or if it does not answer the latest probe.
         if index <= progress.match or (progress.is_probing and index != progress.next - 1):
             return
         progress.next = max(progress.match, body["hint"]) + 1
@@ -352,6 +362,7 @@ class Node:
         index = reached([self.progress[voter].match for voter in self.voters])
         if self.log.term(index) == self.term:
             self.commit_until(index)
+            # An entry of our term is committed now, so the reads that waited for that can continue.
             while self.postponed:
                 self.on_read_index(*self.postponed.pop())
 
@@ -391,6 +402,7 @@ class Node:
     def begin_read(self, leader: str, client: str, request: Body) -> None:
         """Ask the leader which index the answer must include."""
         if len(self.reads) >= READS_MAX:
+            # Drop the oldest read. Its client will time out.
             del self.reads[next(iter(self.reads))]
         read = random.getrandbits(52)  # a counter would repeat its ids after a restart
         self.reads[read] = client, request
@@ -411,6 +423,7 @@ class Node:
     def confirm_reads(self) -> None:
         """Send the read indexes whose round a majority has answered."""
         answered = reached([self.progress[voter].round for voter in self.voters])
+        # Each item is (round, peer, reply), oldest first.
         while self.unconfirmed and self.unconfirmed[0][0] <= answered:
             _, peer, reply = self.unconfirmed.popleft()
             self.send(peer, reply)
@@ -574,6 +587,7 @@ class Node:
             self.on_timeout()
         if self.role == "leader":
             self.check_quorum()
+        # Each item begins with the number of the record that must be durable before it is sent.
         while self.outbox and self.outbox[0][0] <= self.disk.synced:
             _, dest, body = self.outbox.popleft()
             self.send(dest, body)
@@ -630,6 +644,7 @@ def load(node: Node, init: Body, page: Body) -> bool:
     """Restore a page of the write-ahead log. Ask for the next, or answer init and return True."""
     for record in page["entries"]:
         node.restore(record)
+    # Records count from 1. After a snapshot, the first page begins later, because older records were dropped.
     node.disk.stored = max(node.disk.stored, page.get("first", 1) - 1) + len(page["entries"])
     if node.disk.stored < page["last"]:
         emit(node.name, "wal", {"type": "read", "from": node.disk.stored + 1, "msg_id": 1})
@@ -643,6 +658,7 @@ def read_lines(lines: queue.Queue[str]) -> None:
     """Pass on standard input, so that the main thread can wait for it with a timeout."""
     for line in sys.stdin:
         lines.put(line)
+    # An empty line tells the main thread that the input has ended.
     lines.put("")
 
 
@@ -650,6 +666,7 @@ def main() -> None:
     """Handle messages and timeouts, on real or virtual time, until standard input ends."""
     lines: queue.Queue[str] = queue.Queue()
     line = sys.stdin.readline()
+    # Only the simulator's messages have "now". On real time, a thread reads the input, so that a wait can time out.
     if line and "now" not in json.loads(line):
         threading.Thread(target=read_lines, args=(lines,), daemon=True).start()
     init, node, is_loaded = {}, Node("", []), False  # until the first message, which is init
@@ -665,11 +682,13 @@ def main() -> None:
             emit(node.name, "wal", {"type": "read", "msg_id": 1})
         elif not is_loaded:
             is_loaded = load(node, init, body)
+        # A message from "raftdeck" is a tick, which only wakes the node.
         elif message["src"] != "raftdeck":
             node.receive(message["src"], body)
         if is_loaded:
             node.advance()
         if "now" in message:
+            # Tell the simulator that this step is done, when to wake us, and that a new init can replace a restart.
             wake = node.deadline if is_loaded else None
             emit(node.name, "raftdeck", {"type": "done", "wake": wake, "reset": True})
             sys.stdout.flush()

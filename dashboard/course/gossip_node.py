@@ -51,6 +51,7 @@ class Node:
         elif body["type"] == "read":
             answer["messages"] = sorted(self.known)
         elif body["type"] not in ("init", "topology"):
+            # 10 is Maelstrom's error code for "not supported".
             answer |= {"type": "error", "code": 10, "text": "this node serves only broadcast"}
         self.send(src, answer)
 
@@ -63,6 +64,7 @@ def read_lines(lines: queue.Queue[str]) -> None:
     """Pass on standard input, so that the main thread can wait for it with a timeout."""
     for line in sys.stdin:
         lines.put(line)
+    # An empty line tells the main thread that the input has ended.
     lines.put("")
 
 
@@ -76,6 +78,7 @@ def main() -> None:
         parser.error("--every and --peers must be at least 1")
     lines: queue.Queue[str] = queue.Queue()
     line = sys.stdin.readline()
+    # Only the simulator's messages have "now". On real time, a thread reads the input, so that a wait can time out.
     if line and "now" not in json.loads(line):
         threading.Thread(target=read_lines, args=(lines,), daemon=True).start()
     node: Node | None = None
@@ -87,10 +90,12 @@ def main() -> None:
             node = Node(body, now, flags)
         elif node is None:
             sys.exit("the first message must be init")
+        # A message from "raftdeck" is a tick, which only wakes the node.
         if message["src"] != "raftdeck":
             node.receive(message["src"], body)
         node.gossip(now)
         if "now" in message:
+            # Tell the simulator that this step is done, when to wake us, and that a new init can replace a restart.
             node.send("raftdeck", {"type": "done", "wake": node.deadline, "reset": True})
         sys.stdout.flush()
         try:

@@ -1,4 +1,9 @@
-"""Experiments with the knobs of a running cluster. The dashboard's laboratory shows the figures that they print."""
+"""Experiments with the knobs of a running cluster: the settings that `raftdeck tune` changes.
+
+An experiment yields the lines that a lesson shows. The `Lab` runs the lesson's cluster and commands. The load is the
+cluster's built-in load generator. A frame is the cluster's status at one moment. A `Reading` has a value for each
+metric in `ALL_FIGURES`: first those of writes, beginning with writes/s, then those of reads, at the indexes `OF_READS`.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -34,9 +39,10 @@ def tune(lab: Lab, knobs: str) -> Iterator[str]:
     lab.must(f"tune {knobs}")
     after = _measure(lab, SETTLE_MS)
     frame = lab.cluster.frame()
+    # The dashboard's laboratory page shows the same measurement.
     lab.measured.append(Measured(from_ms, frame.unix_ms, before, after))
-    words = list(_changes(frame, knobs, before, after))
-    yield from (" · ".join(words[:3]), " · ".join(words[3:]))
+    changes = list(_changes(frame, knobs, before, after))
+    yield from (" · ".join(changes[:3]), " · ".join(changes[3:]))  # in two lines
     if reading_load(frame) and (load := _with_enough_reads(lab, frame.unix_ms).load):
         yield f"stale answers: {load.stale:,} of {load.reads:,}"
     if frame.emulation and (least_ms := frame.emulation.least_write_ms):
@@ -48,13 +54,15 @@ def _changes(
     frame: ClusterFrame, knobs: str, before: Reading | None, after: Reading
 ) -> Iterator[str]:
     """Yield "name before → after" for each metric that matters for this load and these knobs."""
-    # These are indexes into `ALL_FIGURES`, which has the metrics of writes before those of reads.
+    # If the load reads, show the read metrics, writes/s (0) and write latency (1). Otherwise show the write metrics.
     indexes = (*OF_READS, 0, 1) if reading_load(frame) else range(OF_READS[0])
     writes_records = frame.knobs and frame.knobs.writes_records
     for index in indexes:
         metric = ALL_FIGURES[index]
+        # Of the latencies, show only the median. A load of log records has no value for entries per fsync.
         if metric.short == "p99" or (metric.short == "per fsync" and writes_records):
             continue
+        # The engine's disk space is of interest only when the engine changes.
         if metric is SPACE and "--engine" not in knobs:
             continue
         old_value = f"{metric.show(before[index])} → " if before else ""
@@ -62,9 +70,9 @@ def _changes(
 
 
 def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
-    """With stale reads on, wait until one has returned an old value, but at most `STALE_WAIT_MS`.
+    """Return a current frame. In the read mode "stale", first wait for a stale answer, but at most `STALE_WAIT_MS`.
 
-    On a slow machine, a few seconds have too few reads to show one.
+    On a slow machine, the measurement alone may have too few reads to include a stale answer.
     """
 
     def is_enough(frame: ClusterFrame) -> bool:
@@ -78,7 +86,7 @@ def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
 def disturbance(frame: ClusterFrame) -> Iterator[str]:
     """Yield a warning if this machine is too busy for reliable measurements."""
     if frame.emulation and frame.emulation.host_problem:
-        yield HOSTS_FIGURES
+        yield HOSTS_FIGURES  # this computer cannot keep up with the emulated hardware
     elif frame.machine and frame.machine.is_disturbed:
         yield "other programs keep this machine busy, so these results may mislead"
 
@@ -92,6 +100,7 @@ def power_cut(lab: Lab) -> Iterator[str]:
     line = "disk powercut all --for 1s"
     yield f"$ raftdeck {line}"
     lab.must(line)
+    # Wait for the next audit, in which the load reads its keys back to count the lost writes.
     lab.wait_for(lambda frame: frame.load is not None and frame.load.audits > before.audits)
     after = lab.wait_for(_is_steady).load
     assert after is not None
@@ -109,14 +118,16 @@ def absence(lab: Lab, writes: int) -> Iterator[str]:
     lab.must(f"node kill {name}")
     frame = lab.cluster.frame()
     goal = writes + _acked(frame)
-    # A leader takes a voter for absent after two quorum checks, each of the longest timeout.
-    timeouts = (
+    # Keep the follower down until the leader considers it absent. That takes two quorum checks, each as long as
+    # the longest election timeout; the factor 2.5 adds a margin.
+    timeouts_ms = (
         peer.snapshot.election_timeout_max_ns // 10**6 for peer in frame.nodes if peer.snapshot
     )
-    end_ms = frame.unix_ms + 2.5 * max([STRETCHED_MS_MAX, *timeouts])
+    end_ms = frame.unix_ms + 2.5 * max([STRETCHED_MS_MAX, *timeouts_ms])
     lab.cluster.tune(load=True)
     yield f"the load makes {writes:,} writes without {name} …"
-    while _acked(frame) < goal or frame.unix_ms < end_ms:  # however slow the machine is
+    # Each wait has its own timeout, so a slow machine passes as long as it makes progress.
+    while _acked(frame) < goal or frame.unix_ms < end_ms:
         frame = _with_more_writes(lab, frame)
     lab.cluster.tune(load=False)
     yield f"$ raftdeck node start {name}"
@@ -124,6 +135,7 @@ def absence(lab: Lab, writes: int) -> Iterator[str]:
     lab.must(f"node start {name}")
 
     def catch_up_lines(frame: ClusterFrame) -> list[str]:
+        """Describe the events that say that the follower has caught up since its restart."""
         recent = (event for event in frame.events if event.unix_ms >= since_ms)
         return [
             f"{event.text}: {event.effect}"
@@ -161,11 +173,12 @@ def _measure(lab: Lab, settle_ms: int) -> Reading:
     start_ms = lab.wait_for(lambda frame: not _has_load(frame) or _is_steady(frame)).unix_ms
 
     def is_measured(frame: ClusterFrame) -> bool:
+        """Record the frame. Tell whether the time is over and the load, if it is on, shows any throughput."""
         history.add(frame)
         if frame.unix_ms < start_ms + settle_ms + SPAN_MS:
             return False
         metrics = reading(history, frame.unix_ms)
-        throughput = metrics[OF_READS[0] if reading_load(frame) else 0]
+        throughput = metrics[OF_READS[0] if reading_load(frame) else 0]  # reads/s or writes/s
         return not _has_load(frame) or bool(throughput)
 
     end_ms = lab.wait_for(is_measured).unix_ms

@@ -1,4 +1,10 @@
-"""`raftdeck check`: judge a history of any system."""
+"""`raftdeck check`: check a history of any system, a run of `raftdeck test`, or the logs of a cluster.
+
+A history lists the operations of clients. Its model is the data type that they used, such as a register, and its
+header is an optional first line with settings. A `Judgement` has one finding (a verdict and its reason) per check.
+The `Budget` limits time and memory; if it runs out, the message quotes `budget.doing`, the current step.
+A `document` is the result as `--json` prints it.
+"""
 
 import sys
 from io import BufferedReader
@@ -146,12 +152,14 @@ def check(
     from cluster.testing.check.judge import NO_READS
 
     budget = Budget(options["timeout"], options["memory"])
+    # The argument may be the name of a cluster.
     if model is None and str(file) != "-" and not file.exists():
         file = _data_dir_of(str(file)) or file
     outputs = [(path, HISTORY) for _, path in export]
     if html is not None:
         outputs.append((html, REPORT))
     _check_outputs(outputs, inputs=[Path("/dev/stdin") if str(file) == "-" else file])
+    # Either file marks the directory of a test run.
     if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
         return _check_run(file, budget, html, as_json=as_json)
     if file.is_dir():
@@ -168,6 +176,7 @@ def check(
     for warning in document["warnings"]:
         note(f"note: {printable(warning)}")
     problems = {found["reason"] for found in document["checks"] if found["verdict"] != "pass"}
+    # Without reads the verdict is unknown, but the export that the user asked for has succeeded.
     if export and problems == {NO_READS}:
         return Exit.HELD
     return int(judgement.verdict.exit_code)
@@ -178,7 +187,7 @@ def _check_outputs(outputs: list[tuple[Path, OutputKind]], inputs: list[Path]) -
     targets = [path.resolve() for path, _ in outputs]
     for path, kind in outputs:
         check_output(path, kind, inputs)
-        is_stream = path.exists() and not path.is_file()
+        is_stream = path.exists() and not path.is_file()  # outputs may share a pipe or a device
         if targets.count(path.resolve()) > 1 and not is_stream:
             raise CommandError(Exit.USAGE, f"{path} is given for two outputs; choose another name")
 
@@ -248,6 +257,7 @@ def _check_history(
             for kind, path in export:
                 _export(history, kind, path, model, budget, level=level)
             budget.doing = lambda: f"checking {len(history.operations):,} operations"
+            # The model may be the FILE.py of a user's workload, which has its own checker.
             if is_file(model):
                 from cluster.testing.chaos.workloads.own.judging import judge_by_file
 
@@ -277,9 +287,11 @@ def _read(
     file_format = None if format_ is None else Format(format_)
 
     def read(stream: BufferedReader) -> tuple[History, str, dict[str, Any]]:
+        # `peek` consumes nothing, so `read_history` gets the first line too, even from a pipe.
         header = header_of(stream.peek())
         model_name = model or model_of(stream.peek())
-        if model is None and is_file(model_name):  # a history must not make raftdeck run a file
+        # Only --model may name a FILE.py: a history alone must not make raftdeck run code.
+        if model is None and is_file(model_name):
             text = f"a workload of your own wrote this history; to run it, add --model {model_name}"
             raise CommandError(Exit.USAGE, printable(text))
         if model_name is None or (model is None and model_name not in MODELS):
@@ -311,7 +323,7 @@ def _counts(history: History) -> dict[str, int]:
         "all": len(history.operations),
         "ok": history.count(Status.OK),
         "failed": history.count(Status.FAIL),
-        "unknown": history.count(Status.INFO),
+        "unknown": history.count(Status.INFO),  # Jepsen calls an unknown outcome "info"
     }
 
 
@@ -351,6 +363,7 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
     warnings: list[str] = []
     try:
         with budget.enforced():
+            # With syncs off, the files may lag: an entry that they lack may still be in memory.
             findings = check_directory(directory, lagging=runs_without_syncs(directory))
             findings += check_stores(directory, warnings.append)
     except OutOfBudgetError as error:
@@ -387,7 +400,7 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
 def _export(
     history: History, kind: str, path: Path, model: str, budget: Budget, *, level: str | None
 ) -> None:
-    """Write a history in another format. After an error, no partial file remains."""
+    """Write a history in the format `kind`, with its consistency `level`. After an error, no partial file remains."""
     from cluster.testing.check.formats.exports import export_history
 
     budget.doing = lambda: f"writing {path}"
@@ -423,7 +436,7 @@ def _draw(
 
 
 def _print_verdict(document: dict[str, Any]) -> None:
-    """Print the verdict for a person."""
+    """Print the verdict of a history as text, with its operation counts and the result of each check."""
     counts = document["operations"]
     model = f"  ({document['model']})" if document["model"] else ""
     click.echo(printable(f"{document['verdict']}  {document['file']}{model}"))
@@ -436,11 +449,11 @@ def _print_verdict(document: dict[str, Any]) -> None:
 
 
 def _print_checks(document: dict[str, Any]) -> None:
-    """Print what was tested, and the result of each check."""
+    """Print the `statement` of what a run tested, if there is one, and then the result of each check."""
     for line in document.get("statement", ()):
         click.echo(fitted(f"  {printable(line)}"))
     for found in document["checks"]:
         headline = f"  {found['name']}: {found['verdict']}: {found['reason']}"
         for text in (headline, *(f"    {line}" for line in found["lines"])):
-            # Further lines are indented, so that text of a history cannot look like a verdict.
+            # Indent after each line break, so that text quoted from a history cannot look like a verdict.
             click.echo(fitted(printable(text, keep="\n\t").replace("\n", "\n    ")))

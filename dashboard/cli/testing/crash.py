@@ -95,6 +95,7 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
         faults=faults_of(given["faults"]),
         limit_s=given["limit_s"],
         disposable=patterns_of(given["disposable"]),
+        # Pass piped or redirected input (descriptor 0) to the program. Otherwise its input is empty.
         stdin=None if sys.__stdin__ is None or os.isatty(0) else 0,
     )
 
@@ -102,7 +103,7 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
         with _progress_bar() as show:
             return run_crash_test(plan, seed, given["out"], show)
 
-    show_line = note if as_json else click.echo
+    show_line = note if as_json else click.echo  # with --json, stdout is only for the document
     summary = run_seeds(run, seeds_from(given["first"]), given["junit"], show=show_line, say=note)
     results.print_summary(summary, given["out"], show_line)
     if as_json:
@@ -117,7 +118,8 @@ crash_test.allow_interspersed_args = False  # the options after the program's na
 def _progress_bar() -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows the progress of a crash test.
 
-    A terminal gets the progress line, and a log gets a bar every few seconds. After Ctrl-C, the last step is printed.
+    On a terminal, it updates the progress line. Elsewhere, as in a CI log, it prints a bar every `_LOG_EVERY_S`
+    seconds. After Ctrl-C, a note names the last step.
     """
     next_line_s = time.monotonic() + _LOG_EVERY_S
     last_step = "the program had not started"

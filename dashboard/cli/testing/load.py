@@ -1,4 +1,7 @@
-"""`raftdeck load`: writes and reads for a while, and reports rate and latency."""
+"""`raftdeck load`: writes and reads for a while, and reports rate and latency.
+
+Outstanding operations are those that wait for an answer. A bulk is a batch of operations that are submitted together.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -133,11 +136,12 @@ def load(
     from cluster.emulator.load.plan import OUTSTANDING_MAX, LoadPlan
     from cluster.emulator.load.workload import OWN_PREFIX
 
+    # An adaptive load limits its outstanding operations to what the cluster answers in time.
     is_adaptive = outstanding is None and rate is not None
     if outstanding is None:
         outstanding = 64 if rate is None else OUTSTANDING_MAX
     if reads is None:
-        reads = 0 if history is None else 50
+        reads = 0 if history is None else 50  # a history without reads cannot be checked
     if seconds is None and ops is None:
         seconds = 10.0
     _check_options(bulk, outstanding, history, source)
@@ -163,18 +167,18 @@ def load(
 
 
 def _check_options(bulk: int, outstanding: int, history: Path | None, source: Path | None) -> None:
-    """Raise `CommandError` if a bulk cannot be sent, or the history cannot be written."""
+    """Raise `CommandError` if --bulk exceeds --outstanding, or if the history file cannot be written."""
     if bulk > outstanding:
         raise CommandError(
             Exit.USAGE,
             f"--bulk {bulk} is more than --outstanding {outstanding}; raise --outstanding",
         )
     if history is not None:
-        check_output(history, HISTORY, [source] if source else [])
+        check_output(history, HISTORY, [source] if source else [])  # must not overwrite --input
 
 
 def _attach_own_nodes(name: str | None) -> LocalCluster:
-    """Connect to a cluster. Raises `CommandError` if its nodes are the real etcd."""
+    """Connect to a running cluster. Raises `CommandError` if its nodes are real etcd servers (`--server`)."""
     cluster = attach(name)
     if cluster.spec.server and cluster.spec.etcd:
         raise CommandError(
@@ -206,7 +210,10 @@ def _run_and_print(
 
 @contextmanager
 def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
-    """Yield the recorder for `--history`, or None without it. The file is flushed however the load ends."""
+    """Yield the recorder for `--history`, or None without that option.
+
+    The file is flushed even if the load fails. The recorder keeps a write error in `failure`, which is raised here.
+    """
     from cluster.testing.load.history import LoadHistory
 
     if path is None:
@@ -234,12 +241,16 @@ def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
 
 
 def _tick(run: Load, plan: LoadPlan, history: LoadHistory | None, seconds: float) -> None:
-    """Save the history and show the progress, ten times a second. A history that cannot be written ends the load."""
+    """Flush the history and show the progress. If the history cannot be written, stop the load.
+
+    The load calls this ten times a second, with the `seconds` since its start.
+    """
     if history is not None:
         history.flush()
         if history.failure is not None:
             run.stop()
     rate = run.acked / seconds if seconds > 0 else 0
+    # The load ends at whichever limit it reaches first, so the progress is the larger fraction.
     share_of_time = seconds / plan.seconds if plan.seconds else 0.0
     share_of_operations = run.acked / plan.operations if plan.operations else 0.0
     progress.step(
@@ -248,10 +259,15 @@ def _tick(run: Load, plan: LoadPlan, history: LoadHistory | None, seconds: float
 
 
 def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
-    """Describe the emulated hardware and its bottleneck during the last seconds; empty without emulation."""
+    """Describe the emulated hardware and its bottleneck during the last seconds; empty without emulation.
+
+    `host_problem` has a text if this computer was too slow for the emulation.
+    """
     try:
-        frame = cluster.frame()
-    except CommandError:  # the cluster has gone down, and the figures are still worth printing
+        frame = cluster.frame()  # the cluster's current status
+    except (
+        CommandError
+    ):  # the cluster has gone down, but the load's results are still worth printing
         return {}
     if frame.emulation is None:
         return {}
@@ -271,6 +287,7 @@ def _unsent_line(report: LoadReport) -> str:
     from cluster.emulator.load.plan import OUTSTANDING_MAX
 
     line = f"{report.unsent:,} more were not sent: --rate is above what this run could reach"
+    # Name --outstanding only if the user can still raise it.
     if report.outstanding < OUTSTANDING_MAX:
         return f"{line} with --outstanding {report.outstanding}"
     return line
@@ -298,6 +315,7 @@ def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: 
         f"{report.acked:,} of {report.operations:,} operations acknowledged in {report.seconds:.1f} s:"
         f" {report.workload}"
     )
+    # After a definite error the operation had no effect; after an indefinite one it may have had.
     note(f"{report.definite:,} failed, {report.indefinite:,} of unknown outcome")
     if emulated:
         note(f"emulated hardware: {emulated['hardware']}\nlimit: {emulated['limit']}")

@@ -29,9 +29,9 @@ junit_option: Final = output_option("--junit", JUNIT, "Also write the verdicts a
 
 
 def print_summary(summary: Summary, out: Path, show: Callable[[str], None]) -> None:
-    """Print the last line: the counts of several runs, or the report of a single pass.
+    """Print the last line: how many runs got each verdict, or the path of the report if the only run passed.
 
-    The verdict of a single run that did not pass has already named its report.
+    A single run that did not pass needs no such line, because the path was printed with its verdict.
     """
     if len(summary.runs) > 1 or summary.left_out:
         counts = ", ".join(f"{summary.count(verdict)} {verdict}" for verdict in Verdict)

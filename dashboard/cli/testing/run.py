@@ -1,4 +1,8 @@
-"""`raftdeck run`: test any program against a cluster under faults."""
+"""`raftdeck run`: test any program against a cluster under faults.
+
+`given` has the values of the command's options, by name. A `Plan` says what to run: the cluster, the faults and the
+user's command. An exploration (--explore) repeats that command, once for each fault at each of its requests.
+"""
 
 import shlex
 import sys
@@ -201,7 +205,7 @@ def _check_exploring(given: Mapping[str, Any]) -> None:
         raise UnsupportedFaultError(REAL_SERVER)
     if given["scenario"] or guests.overrides_of(given).faults:
         raise UsageError("--explore chooses the faults itself; leave out --nemesis and --scenario")
-    checked_faults(_excluded_faults(given))
+    checked_faults(_excluded_faults(given))  # raises for an unknown name
 
 
 def _excluded_faults(given: Mapping[str, Any]) -> list[str]:
@@ -210,13 +214,17 @@ def _excluded_faults(given: Mapping[str, Any]) -> list[str]:
 
 
 def _command_to_repeat(plan: Plan, seed: int) -> str:
-    """Return the typed command line, changed to run only this seed. An exploration adds its own --fault."""
+    """Return the command line that repeats one run: the user's own line, with only this seed.
+
+    The user's --seed, --repeat and --fault are dropped. An exploration later adds the --fault that failed.
+    """
+    # The arguments end with the command under test. Take the words before it.
     words = iter(sys.argv[1 : len(sys.argv) - len(plan.command)])
     options = []
     for word in words:
         if word in _PER_RUN_FLAGS:
             next(words, None)  # also drop the flag's value
-        elif word.partition("=")[0] not in (*_PER_RUN_FLAGS, "--"):
+        elif word.partition("=")[0] not in (*_PER_RUN_FLAGS, "--"):  # also drops --seed=7
             options.append(word)
     return shlex.join(["raftdeck", *options, "--seed", str(seed), "--", *plan.command])
 
@@ -254,6 +262,7 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     plan = plan_test(request, note)
     if overrides.interval_s and not plan.scenario.nemesis.faults:
         raise UsageError("--nemesis-interval needs kinds of faults; name them with --nemesis")
+    # The spec only validates the settings and finds those without an effect, so any seed will do.
     spec = plan.spec(0, given["out"])
     if not server:
         for text in spec.idle_settings():
@@ -266,10 +275,10 @@ def _run_once(plan: Plan, out: Path, stdout: int, seed: int) -> RunResult:
     from cluster.testing.chaos.command.run import run_command
     from cluster.testing.chaos.evidence.record import new_directory
 
-    repeat = _command_to_repeat(plan, seed)
+    repeat_command = _command_to_repeat(plan, seed)
     directory = new_directory(out, plan.scenario.name, seed)
     with file_errors(directory):
-        return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat)
+        return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat_command)
 
 
 def _explore(plan: Plan, given: Mapping[str, Any], seed: int) -> RunResult:
@@ -280,6 +289,7 @@ def _explore(plan: Plan, given: Mapping[str, Any], seed: int) -> RunResult:
 
     settings = BlockSettings(_excluded_faults(given), plan.limit_s, given["keep_going"])
     command = ExploredCommand(plan, given["setup"], given["check"], settings)
+    # With --fault, try only that fault. The last argument is the flag for the command that repeats a failure.
     exploration = Exploration(schedule_for(given["fault"]), _tell, "--fault")
     try:
         with file_errors(given["out"]):

@@ -1,4 +1,9 @@
-"""`raftdeck test`: run scenarios, judge them, and write their reports."""
+"""`raftdeck test`: run scenarios, check each run, and write the reports.
+
+`given` has the values of the command's options, by name, and `wanted` has the scenarios that the user named.
+A `TestRequest` says which nodes to test, and overrides settings of the scenarios. A `Series` says how to run them:
+seeds, parallel jobs and output files. `own-raft` grades a user's Raft: fixed scenarios (stages), then the simulator.
+"""
 
 import os
 import shlex
@@ -167,8 +172,9 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     series = _series_of(given, is_own_raft=any(map(own_raft.is_track, wanted)))
     if series.ends_with_simulator and not request.bin:
         raise UsageError(f"{own_raft.TRACK} needs your own node; name it with --bin")
-    scenarios = own_raft.with_stages(wanted)
+    scenarios = own_raft.with_stages(wanted)  # replaces `own-raft` by its stages
     show: Callable[[str], None] = note if as_json else click.echo
+    # --shrink can start from the directory of an earlier failed run, without running the scenario first.
     stored = _stored_failure(scenarios, request, series) if shrink_s else None
     summary = stored or _run_scenarios(scenarios, request, series, show)
     shrunk = _shrink(summary, request, series.out, shrink_s, show) if shrink_s else None
@@ -188,7 +194,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
 def _stored_failure(
     scenarios: Sequence[str], request: TestRequest, series: Series
 ) -> Summary | None:
-    """Return the earlier failed run that the arguments name for `--shrink`, if they name one."""
+    """For `--shrink`: if the first argument names an earlier failed run, return a summary of that run; else None."""
     from cluster.testing.shrink.session import stored_run
 
     run = stored_run(scenarios, request, series.junit)
@@ -204,12 +210,12 @@ def _run_scenarios(
         from cluster.testing.sim.scenario import differences
 
         warnings = [text for plan in plans for text in differences(plan.scenario)]
-        for warning in dict.fromkeys(warnings):
+        for warning in dict.fromkeys(warnings):  # without duplicates
             note(f"warning: in the simulator: {warning}")
     output = SeriesOutput(
         say=note,
         show_verdict=lambda verdict: show(fitted(verdict)),
-        show_story=show,
+        show_story=show,  # the simulator's result, whose lines must not be wrapped
         progress=progress.step,
     )
     with _naming_failed_file(series.out):
@@ -233,19 +239,19 @@ def _shrink(
 
 @contextmanager
 def _naming_failed_file(out: Path) -> Iterator[None]:
-    """Turn an OSError into a `CommandError` that names its file, or else `out`. An error of stdout passes."""
+    """Turn an OSError into a `CommandError` that names the error's file, or `out` if the error has no file name."""
     try:
         yield
     except OSError as error:
-        if is_of_output(error):
+        if is_of_output(error):  # printing has failed, so no file is to blame
             raise
         raise CommandError(Exit.UNFIT, f"{error.filename or out}: {error.strerror}") from None
 
 
 def _request_of(given: Mapping[str, Any]) -> TestRequest:
-    """Read the options, find the nodes, and attach to a running cluster. Raises `CommandError`."""
-    running = given["running"]
-    remaining = dict(given)  # the two `take_…` functions remove their options
+    """Build the test request from the options. With --cluster, connect to that cluster. Raises `CommandError`."""
+    running = given["running"]  # the value of --cluster
+    remaining = dict(given)  # a copy, because `take_client` and `take_server` remove their options
     request = TestRequest(
         program=own_client.take_client(remaining, servers.take_server(remaining)),
         bin=guests.command_of(given) or (),
@@ -278,7 +284,7 @@ def _series_of(given: Mapping[str, Any], *, is_own_raft: bool) -> Series:
 
 
 def _check_options(request: TestRequest, running: str | None) -> None:
-    """Raise `UsageError` if the options do not fit together."""
+    """Raise `UsageError` if the options do not fit together. `running` is the value of --cluster."""
     overrides = request.overrides
     starts_no_local_nodes = request.is_simulated or running or request.on
     if request.bin and starts_no_local_nodes:
@@ -331,10 +337,13 @@ def _list(*, as_json: bool) -> int:
 
 
 def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dict[str, str]]:
-    """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
+    """Return a plan for each scenario, and the reason for each one that is left out, by name. Raises `CommandError`.
+
+    Only the word `all` leaves out scenarios: those that do not fit the options.
+    """
     from cluster.testing.chaos.plan.planning import LeftOutError, plan_test
 
-    if not wanted:
+    if not wanted:  # the options alone describe the test
         return [plan_test(request, note)], {}
     plans = []
     left_out = {}
@@ -354,7 +363,7 @@ def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dic
 
 
 def _check_is_scenario(word: str, program: str) -> None:
-    """Raise `UsageError` for a file that was probably meant for the program."""
+    """Raise `UsageError` if the file `word` is not a scenario, with a hint on how to pass it to the user's program."""
     try:
         load(word)
     except CommandError as error:

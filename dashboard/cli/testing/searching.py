@@ -1,4 +1,7 @@
-"""`raftdeck test --search`: its option and its output."""
+"""`raftdeck test --search`: its option and its output.
+
+A search runs many short random scenarios to find bugs. `given` has the values of the command's options, by name.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -20,7 +23,7 @@ option: Final = click.option(
 
 
 def _limit_of(scenarios: Sequence[str], given: Mapping[str, Any], request: TestRequest) -> float:
-    """Return the seconds of the search. Raises `UsageError`, also for options that conflict with it."""
+    """Return the time limit of `--search` in seconds. Raises `UsageError` for a bad time or a conflicting option."""
     overrides = request.overrides
     conflicting = {
         "the scenario": scenarios,
@@ -50,7 +53,10 @@ def _limit_of(scenarios: Sequence[str], given: Mapping[str, Any], request: TestR
 def search(
     wanted: Sequence[str], request: TestRequest, given: Mapping[str, Any], *, as_json: bool
 ) -> int:
-    """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`."""
+    """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`.
+
+    `wanted` has the scenarios on the command line. It must be empty, because a search generates its own.
+    """
     from cluster.testing.search import report
     from cluster.testing.search.session import SearchRequest, run_search
 

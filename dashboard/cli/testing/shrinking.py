@@ -1,4 +1,8 @@
-"""`raftdeck test --shrink`: its options and its output."""
+"""`raftdeck test --shrink`: its options and its output.
+
+Shrinking searches for the smallest scenario that still fails in the same way (`result.best`), and packs it into a
+folder for a bug report. `given` has the values of the command's options, by name.
+"""
 
 import shlex
 from collections.abc import Mapping
@@ -30,12 +34,12 @@ options: Final = all_of(
 
 
 def limit_of(given: Mapping[str, Any]) -> float:
-    """Return the seconds for shrinking; 0 without `--shrink`. Raises `UsageError`."""
+    """Return the time limit for shrinking in seconds; 0 without `--shrink`. Raises `UsageError`."""
     if not given["shrink"]:
         if given["shrink_seconds"]:
             raise UsageError("--shrink-seconds needs --shrink")
         return 0
-    if given["running"] or given["on"]:
+    if given["running"] or given["on"]:  # "running" is the value of --cluster
         raise UsageError("--shrink starts new nodes on this machine: leave out --cluster and --on")
     return float(given["shrink_seconds"] or LIMIT_S)
 
@@ -58,7 +62,7 @@ def as_text(result: ShrinkResult) -> str:
     lines += [f"it needs {requirement}" for requirement in result.packed.needs]
     if unchecked := result.packed.unchecked:
         lines.append(f"before you share it, look for secrets in {', '.join(unchecked)}")
-    return "\n        ".join(lines)
+    return "\n        ".join(lines)  # aligned with the text after "shrink  "
 
 
 def as_document(result: ShrinkResult) -> dict[str, object]:
@@ -67,10 +71,10 @@ def as_document(result: ShrinkResult) -> dict[str, object]:
     return {
         "folder": str(result.folder),
         "report": str(result.report),
-        "check": best.finding.judge,
+        "check": best.finding.judge,  # the name of the check that failed
         "faults": len(best.scenario.faults),
         "complete": best.is_complete,
         "repeats": len(best.repeats),
-        "failures": sum(best.repeats),
+        "failures": sum(best.repeats),  # `repeats` has True for each repeated run that failed
         "interrupted": best.is_interrupted,
     }

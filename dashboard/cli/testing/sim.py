@@ -1,4 +1,10 @@
-"""`raftdeck sim`: simulated clusters, one per seed."""
+"""`raftdeck sim`: simulated clusters, one per seed.
+
+A seed and a profile (a kind of cluster and of faults) generate a plan: the nodes, clients and faults of one run.
+A schedule is a plan in a JSON file. A campaign runs many seeds. A coverage mark is a rare situation that seeds should
+reach, and a corpus is a file of seeds that increased the coverage. A guest is a user's program (--bin) that runs in
+place of raftdeck's own node.
+"""
 
 import os
 import shlex
@@ -165,6 +171,7 @@ def _note_missing_coverage(total: Campaign) -> None:
 def _print_guest_campaign(result: CampaignResult, first_seed: int, *, as_json: bool) -> int:
     """Print the result of a campaign with a user's program, and return the exit code."""
     if as_json:
+        # raftdeck cannot measure a guest's coverage. The story is the text that explains the first failure.
         print_json(_document(result, first_seed) | {"coverage": None, "story": result.story})
     else:
         click.echo("\n".join([*result.story, _guest_summary(result.total, first_seed)]))
@@ -180,10 +187,10 @@ def _guest_summary(total: Campaign, first_seed: int) -> str:
 
     sums = summary_line(total, first_seed)
     if total.failures:
-        # The sums lack the failed seeds, so only the number of failures is shown.
+        # The totals exclude the failed seeds, so keep only the first part: "seeds 1 to 9: 2 failed".
         return f"{total.verdict}: {sums.partition(';')[0]}"
     verdict = str(total.verdict)
-    if total.exercised.idle:
+    if total.exercised.idle:  # the requested faults that had no effect
         verdict += f" ({','.join(total.exercised.idle)} had no effect)"
     return "\n  ".join([f"{verdict}: {sums}", *total.exercised.lines()])
 
@@ -211,7 +218,7 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
         if jobs is not None:
             text = "--jobs cannot be used with --bin; a single process shrinks the failure"
             raise CommandError(Exit.USAGE, text)
-        seed_or_file = str(corpus)
+        seed_or_file = str(corpus)  # with --bin, the argument is not a corpus
         plan = _guest_plan(seed_or_file, guest)
         json_fields = {"replayed": seed_or_file} if as_json else None
         with deferred_interrupt():
@@ -226,7 +233,7 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
         )
     result = minimise_corpus(corpus, jobs, note)
     if as_json:
-        print_json(_document(result, first_seed=0))
+        print_json(_document(result, first_seed=0))  # a corpus has no first seed
     else:
         _print_files(result)
     sys.exit(Exit.FAILED if result.total.failures else Exit.HELD)
@@ -299,13 +306,14 @@ def watch_command(
         write_recording = partial(
             _record, plan_of(seed_or_file, profile), seed_or_file=seed_or_file
         )
+    # Show a progress line while the simulation runs.
     write_recording = showing("simulating")(write_recording)
     if record is not None:
         _require_new(record)
         code = write_recording(record)
         click.echo(f"recorded; see: raftdeck dash --replay {record}")
         sys.exit(code)
-    require_terminal("raftdeck sim replay SEED|FILE")
+    require_terminal("raftdeck sim replay SEED|FILE")  # the error suggests this command
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as scratch:
         code = write_recording(Path(scratch))
         show_recording(scratch, look_of())
@@ -354,7 +362,11 @@ def _print_files(result: CampaignResult) -> None:
 
 
 def _world(seed_or_file: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
-    """Return the simulated cluster of a seed or schedule, with tracing on, and print its faults."""
+    """Return the simulated cluster of a seed or schedule, with tracing on, and print its faults.
+
+    `without` has the numbers of faults to leave out. With `crash_points`, the seed instead chooses one disk operation
+    at which one node crashes.
+    """
     from cluster.testing.sim.world.world import World
 
     if crash_points:
@@ -403,9 +415,11 @@ def _guest_plan(seed_or_file: str, guest: GuestProfile) -> GuestPlan:
     if _is_seed(seed_or_file):
         return guest.plan(int(seed_or_file))
     plan = _read_schedule(seed_or_file, GuestPlan)
+    # A schedule fixes the whole plan. The only option allowed is a --workload that agrees with it.
     if guest.flags and guest.flags != ("--workload", plan.traffic.kind):
         problem = f"{seed_or_file} has its own nodes, workload and faults"
         raise CommandError(Exit.USAGE, f"{problem}; leave out {shlex.join(guest.flags)}")
+    # All faults end at `safety_ns`, so a later one never begins.
     too_late = [str(fault.number) for fault in plan.faults if fault.at_ns > plan.safety_ns]
     if too_late:
         problem = f"these faults are never injected: {', '.join(too_late)}"
@@ -426,7 +440,7 @@ def _read_schedule[PlanT: (Plan, GuestPlan)](name: str, kind: type[PlanT]) -> Pl
         raise CommandError(Exit.USAGE, problem)
     try:
         text = read_text(schedule)
-        parse_json(text, schedule)  # names the line of an error, and limits the nesting
+        parse_json(text, schedule)  # only validates: it locates syntax errors and limits nesting
         return decode_as(kind, text)
     except ScheduleError as error:
         raise CommandError(Exit.USAGE, f"{schedule}: {error}") from None
@@ -441,7 +455,10 @@ def _require_new(directory: Path) -> None:
 
 
 def _tell_failure(failure: SeedFailure, seed_or_file: str) -> None:
-    """Report a failure. A schedule may differ from its seed's plan, so its hint names the file."""
+    """Print a failure, and the command that replays it.
+
+    For a schedule, that command names the file instead of the seed, because the seed may generate a different plan.
+    """
     text = str(failure)
     if not _is_seed(seed_or_file):
         text = (
@@ -476,7 +493,8 @@ def _fault_numbers(text: str) -> list[int]:
 def _document(result: CampaignResult, first_seed: int) -> dict[str, object]:
     """Return the result of a campaign for `--json`."""
     total = result.total
-    sums = asdict(replace(total, brought={}))  # `brought` is internal, and slow to copy
+    # Leave out `brought`, the coverage that each seed added. Empty it first, because it is slow to copy.
+    sums = asdict(replace(total, brought={}))
     del sums["brought"]
     sums["failures"] = [
         {**asdict(failure), "command": failure.command} for failure in total.failures

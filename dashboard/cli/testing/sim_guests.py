@@ -1,4 +1,9 @@
-"""What the verbs of `raftdeck sim` do with `--bin`."""
+"""What the commands of `raftdeck sim` do with `--bin`, which runs a user's program (a guest) as each node.
+
+A `GuestProfile` has the program and the settings that the user chose. A seed draws the other settings at random, which
+gives the `GuestPlan` of one run. The story of a run lists its events as lines of text. `json_fields` are extra fields
+for the `--json` output, and None without that option.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
@@ -58,7 +63,7 @@ def _option(*names: str, **settings: Any) -> Any:
 
 
 def _refuse(_: click.Context, option: click.Parameter, value: str | None) -> None:
-    """Explain why an option of `raftdeck test` does not apply to the simulator."""
+    """Reject an option that only `raftdeck test` has, and say why the simulator lacks it. This is a click callback."""
     if value is not None:
         flag = option.opts[0]
         raise click.UsageError(f"{flag} is for raftdeck test; {_REAL_TIME_ONLY[flag]}")
@@ -164,6 +169,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
     from cluster.testing.sim.guests.processes import command_for
 
     flags = _replay_flags(typed_options, options)
+    # The program, and its arguments from after `--`.
     words = (options["program"], *context.meta.get(NODE_ARGUMENTS, ()))
     nemesis = options["nemesis"]
     profile = GuestProfile(
@@ -178,17 +184,22 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         majority=options["majority"],
         ordered_links=options["ordered_links"],
     )
+    # Wrap the program in an adapter, if it needs one to run on virtual time.
     return replace(profile, command=adapted(profile.command, note))
 
 
 def _replay_flags(
     typed_options: Sequence[click.Parameter], values: Mapping[str, Any]
 ) -> tuple[str, ...]:
-    """Return the flags that a replay needs to draw the same plan. Raises `UsageError` for one that `--bin` excludes."""
+    """Return the flags that a replay needs to draw the same plan.
+
+    Raises `UsageError` if the user typed an option that works only with raftdeck's own node.
+    """
     flags: list[str] = []
     for option in typed_options:
         name = option.name or ""
         flag = option.opts[0]
+        # Test the type too: `sim minimise` has an argument named "corpus", which is allowed.
         if name in _BUILT_IN_ONLY and isinstance(option, click.Option):
             raise UsageError(f"{flag} cannot be used with --bin; {_BUILT_IN_ONLY[name]}")
         if name in _PLAN_OPTIONS:
@@ -204,7 +215,7 @@ def _words(text: str) -> tuple[str, ...]:
 
 
 def _nemesis(text: str) -> tuple[str, ...]:
-    """Return the names of the faults in `--nemesis`. Raises `UsageError`."""
+    """Return the names of the faults in `--nemesis`; no names for "none". Raises `UsageError`."""
     if (names := _words(text)) == ("none",):
         return ()
     if not names or "none" in names:
@@ -213,7 +224,7 @@ def _nemesis(text: str) -> tuple[str, ...]:
 
 
 def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, Any]:
-    """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
+    """Return the workload settings that the user chose, such as the rate. Each seed draws the other ones."""
     from cluster.testing.chaos.plan.planning import plan_test
 
     given = {name: options[name] for name in _WORKLOAD_OPTIONS if options[name] is not None}
@@ -222,14 +233,15 @@ def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, An
     overrides = Overrides(kind=options["workload"], nodes=options["nodes"], **given)
     if overrides.concurrency is not None:
         _check_concurrency(overrides.concurrency, overrides.nodes)
+    # Plan a test as `raftdeck test` does, only to validate the values and convert them, as "2n" to a number.
     plan = plan_test(TestRequest(overrides=overrides, bin=command, is_simulated=True))
     return {name: getattr(plan.scenario.workload, name) for name in given}
 
 
 def _check_concurrency(text: str, nodes: int | None) -> None:
-    """Raise `UsageError` unless `--concurrency`, such as 6 or 2n, gives a valid number of clients."""
+    """Raise `UsageError` unless `--concurrency`, such as 6 or 2n (two per node), gives a valid number of clients."""
     digits = text.removesuffix("n")
-    # Nine digits already exceed the limit, and `int` refuses thousands of them.
+    # Read at most nine digits: they already exceed the limit, and `int` raises for thousands of digits.
     clients = int(digits[:9]) if digits.isdecimal() else 0
     if text.endswith("n"):
         clients *= nodes or 0
@@ -246,7 +258,7 @@ def _print_run(
     story: list[str],
     json_fields: Mapping[str, object] | None,
 ) -> int:
-    """Print the story of a run, and return the exit code. With `json_fields`, print a JSON document that has them."""
+    """Print the story of a run, and return the exit code. With `json_fields`, print JSON that includes these fields."""
     from cluster.testing.sim.campaigns.guest_run import verdict_of
 
     verdict = verdict_of(run)
