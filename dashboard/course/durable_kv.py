@@ -176,12 +176,14 @@ class DurableKV:
         key = record[_HEAD.size : value_start]
         value = record[value_start:]
         self._logged_bytes += len(record)
-        old_value = self._items.pop(key, None)
+        old_value = self._items.get(key)
         if old_value is not None:
             self._bytes -= len(key) + len(old_value)
         if op == PUT:
-            self._items[key] = value
+            self._items[key] = value  # in one step, because `get` takes no lock
             self._bytes += len(key) + len(value)
+        else:
+            self._items.pop(key, None)
 
 
 def _encode(op: int, key: bytes, value: bytes) -> bytes:

@@ -164,3 +164,23 @@ def test_writers_share_their_syncs(tmp_path: Path) -> None:
             thread.join()
         assert store.items() == {b"%d" % number: b"49" for number in range(8)}
         assert store.log.stats().syncs < 400
+
+
+def test_a_key_stays_visible_at_every_line_of_its_overwrite(tmp_path):
+    seen = set()
+
+    def read_as_another_thread(frame, _event, _argument):
+        if frame.f_code.co_name != "_apply":
+            return None
+        seen.add(store.get(b"key"))
+        return read_as_another_thread
+
+    with DurableKV(OsFilesystem(), str(tmp_path / "kv")) as store:
+        store.put(b"key", b"old")
+        tracer = sys.gettrace()
+        sys.settrace(read_as_another_thread)
+        try:
+            store.put(b"key", b"new")
+        finally:
+            sys.settrace(tracer)
+    assert seen == {b"old", b"new"}
