@@ -72,12 +72,14 @@ def status(
     is stopped or misses records, healthy=all and caughtup=all are not met. A line each says whether
     the schema registry and the Flight gateway answer, and which users a port has refused.
     """
+    from cluster.common.exits import CommandError, Exit
+
     options["ascii_only"] = options["ascii_only"] or not is_unicode(sys.__stdout__)
+    if watch and wait:
+        raise CommandError(Exit.USAGE, "--watch cannot be used with --wait")
     if watch:
         _watch(cluster, group, **options)
         return
-    from cluster.common.exits import CommandError, Exit
-
     conditions = view.conditions.parse_conditions(wait) if wait else None
     target = attach(cluster)
     wait_error = None
@@ -89,8 +91,7 @@ def status(
             raise
         wait_error = error  # raised after the status is printed, which shows what is missing
         frame = target.frame()
-    if not 0 <= group < frame.groups:
-        raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
+    _check_group(group, frame)
     if options["as_json"]:
         from cluster.emulator.status.servers import user_document
 
@@ -237,6 +238,13 @@ def _derived_fields(frame: ClusterFrame, group: int) -> dict[str, Any]:
     }
 
 
+def _check_group(group: int, frame: ClusterFrame) -> None:
+    from cluster.common.exits import CommandError, Exit
+
+    if not 0 <= group < frame.groups:
+        raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
+
+
 def _watch(
     cluster: str | None, group: int, *, plain_lines: bool, ascii_only: bool, as_json: bool
 ) -> None:
@@ -266,20 +274,20 @@ def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: b
     from dashboard.screen.film import Film
 
     if plain_lines:
-        for _, line in narrate(_new_frames(source), group):
+        for _, line in narrate(_new_frames(source, group), group):
             click.echo(in_ascii(line) if ascii_only else line)
     else:
         width, height = _terminal_size()
         theme = "" if os.environ.get("NO_COLOR") else "dark"
         # `Film` draws a frame as text. The last row stays free for the final newline, or the screen would scroll.
         film = Film(Size(width, height - 1), theme=theme, group=group, ascii_only=ascii_only)
-        for frame in _new_frames(source):
+        for frame in _new_frames(source, group):
             click.echo(CLEAR + film(frame))
             time.sleep(1 - POLL_S)
     note(source.problem or "")  # says why the frames have ended
 
 
-def _new_frames(source: FrameSource) -> Iterator[ClusterFrame]:
+def _new_frames(source: FrameSource, group: int) -> Iterator[ClusterFrame]:
     """Yield the newest frame whenever it changes, until the source has a problem, such as a stopped cluster."""
     last_sequence = 0
     while source.problem is None:
@@ -287,5 +295,6 @@ def _new_frames(source: FrameSource) -> Iterator[ClusterFrame]:
         if frame is None or frame.sequence == last_sequence:
             time.sleep(POLL_S)
             continue
+        _check_group(group, frame)
         last_sequence = frame.sequence
         yield frame

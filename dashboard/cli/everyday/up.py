@@ -474,8 +474,8 @@ def down(cluster: str | None, as_json: bool) -> None:
         if holder := _end_without_run_dir(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)
             return
-        if removed and (cluster is None or cluster in removed):  # its supervisor had died
-            _say_down(removed[0], None, as_json=as_json)
+        if name := _meant_leftover(cluster, removed):
+            _say_down(name, None, as_json=as_json)
             return
         if error.exit_code is Exit.NO_CLUSTER and (text := _nothing_to_stop(cluster)):
             raise NoClusterError(text) from None
@@ -487,6 +487,18 @@ def down(cluster: str | None, as_json: bool) -> None:
     finally:
         slow_stop_notice.cancel()
     _say_down(run_dir.name, str(target.spec.data_dir), as_json=as_json)
+
+
+def _meant_leftover(cluster: str | None, removed: list[str]) -> str:
+    """Return which of the `removed` clusters, whose supervisors had died, `down` was meant for; otherwise ""."""
+    from cluster.common.files.paths import list_runs
+
+    if cluster is not None:
+        return cluster if cluster in removed else ""
+    # While a cluster runs, a success would say that it has stopped.
+    if not removed or any(run.alive for run in list_runs()):
+        return ""
+    return removed[0]
 
 
 def _nothing_to_stop(cluster: str | None) -> str:
@@ -515,7 +527,7 @@ def _end_without_run_dir(name: str | None) -> Holder | None:
 
     data_dirs = [path for cluster, path in known_clusters() if name in (None, cluster)]
     running = [path for path in data_dirs if holder_of_data(path)]
-    return end_cluster_of(running[0]) if len(running) == 1 else None
+    return end_cluster_of(running[0], _DOWN) if len(running) == 1 else None
 
 
 def _say_down(name: str, data_dir: str | None, *, as_json: bool) -> None:

@@ -13,7 +13,7 @@ import click
 
 from cluster.common.exits import CommandError, UsageError
 from cluster.common.text.suggestions import choices
-from cluster.emulator.faults.options import OPTIONS, SELECTING
+from cluster.emulator.faults.options import SELECTING
 from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.table import KNOBS, read_changes
 from cluster.emulator.status.conditions import parse_conditions
@@ -63,8 +63,7 @@ def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str])
     try:
         verb, given = _parsed(program, shlex.split(line.removeprefix("raftdeck ")))
         action = ACTIONS_BY_COMMAND.get(verb)
-        # A `disk at` that has its POINT in the place of the selector is not checked.
-        if action and given.get("selector") not in OPTIONS["point"].words:
+        if action:
             action.checked({name: given[name] for name in action.options if name in given})
             # Check selectors only for the lesson's own cluster: in another one, a recipe's parts can have any name.
             if lesson.cluster and "cluster" not in given:

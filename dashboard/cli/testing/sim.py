@@ -372,6 +372,8 @@ def _world(seed_or_file: str, profile: Profile, without: list[int], *, crash_poi
     if crash_points:
         from cluster.testing.sim.campaigns.crash_points import CrashPointWorld, draw_point
 
+        if without:
+            raise CommandError(Exit.USAGE, "--without: a crash point has no faults to leave out")
         point = draw_point(_seed(seed_or_file))
         note(str(point))
         return CrashPointWorld(point, tracing=True)

@@ -482,3 +482,20 @@ def test_an_everyday_verb_imports_only_what_it_needs(three, line, needed):
     assert {*NO_EVERYDAY_VERB_NEEDS, FRAMES, FAULTS, CLIENT} & set(loaded) == {needed}
     assert "dashboard.cli.common.settings" not in loaded
     assert "cluster.emulator.spec" not in loaded or needed == FAULTS
+
+
+@pytest.mark.long(3)
+def test_a_leftover_does_not_hide_that_down_has_several_clusters_to_choose_from(
+    call, own_three, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("cluster.emulator.local.remove_leftovers", lambda: ["first", "second"])
+    assert b"cluster second: its supervisor had died" in call("down", "-c", "second")[1]
+    with LocalCluster.launch(ClusterSpec(name="other", nodes=1, data_dir=tmp_path / "other")):
+        code, _, errors = call("down")
+    assert (code, "several clusters are running" in str(errors)) == (Exit.NO_CLUSTER, True)
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize("option", [("--wait", "leader=1"), ("-g", "99")])
+def test_a_watch_refuses_what_it_would_ignore(call, own_three, option):
+    assert call("status", "--watch", *option)[0] == Exit.USAGE

@@ -83,6 +83,7 @@ def test_crash_points_have_their_own_seeds_and_traces() -> None:
     answer = run("run", "--crash-points", "--seed", "43", "--seeds", "2", "--json")
     document = json.loads(answer.stdout)
     assert (document["first"], document["faults"], document["failures"]) == (43, 4, [])
+    assert run("replay", "43", "--crash-points", "--without", "1").returncode == 2
     traced = run("replay", "43", "--crash-points")
     assert traced.returncode == 0
     assert traced.stderr.startswith("freeze before rename number ")
