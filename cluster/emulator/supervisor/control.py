@@ -4,6 +4,9 @@ A request belongs to the supervisor that runs when it is made, and it cannot beg
 keep it for whoever binds the socket next, and a frozen supervisor would read it when it runs again. So a request names
 its supervisor and its deadline, and after a failure the socket is replaced. The next request goes to the supervisor
 that runs then.
+
+The supervisor locks its run directory, and the lock file names its pid. A *frame* is the status of the whole cluster
+at one moment. A *message record* describes a message between nodes; each change of a record raises a *version* number.
 """
 
 import errno
@@ -36,6 +39,7 @@ REQUEST_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.25
 """How often a waiting request checks that the supervisor is alive."""
 LAST_WORDS_MS = 100
+"""How long a request still waits for its reply after the supervisor is gone."""
 VERSION_TIMEOUT_S = 2.0
 """A supervisor answers in a millisecond, and on a busy machine later."""
 LEASE_S = 3.0
@@ -78,6 +82,7 @@ class Control(Closing):
 
         A new supervisor is greeted first, so that one of another version never gets a request that it could misread.
         """
+        # Pid 0 means that the lock file names nobody, so there is no new supervisor to greet.
         is_greeted = self._greeted is not None and supervisor_of(self._run_dir) in (
             0,
             self._greeted,
@@ -87,7 +92,10 @@ class Control(Closing):
         return self._exchange(request, timeout_s)
 
     def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Greeting:
-        """Return the supervisor's greeting. Raises `OtherVersionError`, or another `CommandError`."""
+        """Check that the supervisor runs this version of raftdeck, and return its greeting.
+
+        Raises `OtherVersionError`, or another `CommandError`.
+        """
         greeting = self._exchange(Hello(), timeout_s)
         self._greeted = greeting.pid
         return greeting
@@ -97,6 +105,7 @@ class Control(Closing):
         self._connection.refuse_fork()
 
     def _exchange[R](self, request: Request[R], timeout_s: float) -> R:
+        """Send a request without the version check, and decode its reply. Raises `CommandError`."""
         payload = self._connection.request(request.verb, request.arguments(), timeout_s)
         try:
             return request.decode_reply(payload)
@@ -108,12 +117,13 @@ class Control(Closing):
 
 
 class AdminConnection(Closing):
-    """Sends requests in the layout of `node.transport.admin`: to the admin channel of a node, or else to the supervisor.
+    """Sends untyped requests (`node.transport.admin`) to the supervisor, or to the admin channel of a node.
 
     `CommandError`: the receiver refused the request, or the supervisor is gone.
     """
 
     def __init__(self, run_dir: Path, node: int = 0) -> None:
+        """Connect to `node`, or to the supervisor if `node` is 0."""
         self._run_dir = run_dir
         self._path = channel_path(run_dir, node, "admin") if node else control_path(run_dir)
         self._is_for_node = bool(node)
@@ -121,9 +131,12 @@ class AdminConnection(Closing):
         self._context = _new_context()
         self._socket = self._connect()
         self._sockets = [self._socket]
+        """The current socket, in a list that `close_if_forgotten` shares, so that it also closes a replacement."""
         close_if_forgotten(self, self._context, self._sockets)
         self._number = 0
+        """The number of the last request. Its reply carries the same number."""
         self._supervisor = 0
+        """The pid of the supervisor that requests are meant for; 0 if it is unknown."""
         self._pid = os.getpid()
 
     @override
@@ -138,11 +151,12 @@ class AdminConnection(Closing):
         args: Mapping[str, Any] | None = None,
         timeout_s: float = REQUEST_TIMEOUT_S,
     ) -> Any:
-        """Send one request and return its payload."""
+        """Send one request, and return the payload of its reply. Raises `CommandError`."""
         self.refuse_fork()
         self._number += 1
+        # Address the current supervisor. If there is none, keep the old pid, so that a later one refuses the request.
         if (pid := supervisor_of(self._run_dir)) or FileLock.is_held(self._run_dir):
-            self._supervisor = pid  # otherwise the request names the one that is gone
+            self._supervisor = pid
         deadline = monotonic() + timeout_s
         try:
             request = encode_request(self._number, verb, {**(args or {}), **self._limits(deadline)})
@@ -158,18 +172,21 @@ class AdminConnection(Closing):
         return reply.payload
 
     def _limits(self, deadline: float) -> dict[str, int]:
-        """Return the arguments that say who may begin a request, and until when."""
-        if self._is_for_node:  # its host may have another clock, and its verbs can be repeated
+        """Return the arguments that tie a request to one supervisor and to a deadline. A node's request has none."""
+        # A node's host may have another clock, and it is safe to repeat a request to a node.
+        if self._is_for_node:
             return {}
+        # The cap keeps the deadline of a very long timeout encodable.
         limits = {"until_ns": int(min(deadline * 1e9, FOREVER))}
         return limits | ({"supervisor": self._supervisor} if self._supervisor else {})
 
     def _exchange(self, request: bytes, deadline: float, verb: str) -> Reply:
+        """Send the request, and wait for the reply with its number. Replies to earlier requests are skipped."""
         while True:
             try:
                 send_parts(self._socket, [request])
                 break
-            except zmq.Again:  # as after a failed handshake
+            except zmq.Again:  # the socket cannot send now, for example after a failed handshake
                 self._wait(zmq.POLLOUT, deadline, verb)
         while True:
             self._wait(zmq.POLLIN, deadline, verb)
@@ -181,7 +198,7 @@ class AdminConnection(Closing):
                 return reply
 
     def _drop_unsent(self) -> None:
-        """Replace the socket, because its queue may still hold a request."""
+        """Replace the socket after a failed request, so that ZeroMQ cannot deliver that request later."""
         if not self._socket.closed:
             self._socket.close()
             self._sockets[0] = self._socket = self._connect()
@@ -192,6 +209,8 @@ class AdminConnection(Closing):
         return socket
 
     def _is_gone(self) -> bool:
+        """Tell whether the supervisor has ended, or another one has taken its run directory."""
+        # A pid of 0 is unknown, and so proves no replacement.
         is_replaced = self._supervisor and supervisor_of(self._run_dir) not in (0, self._supervisor)
         return bool(is_replaced) or not FileLock.is_held(self._run_dir)
 
@@ -204,11 +223,13 @@ class AdminConnection(Closing):
         return f"cluster {self._run_dir.name!r}"
 
     def _is_shut(self) -> bool:
+        """Tell whether the supervisor refuses new connections, because too many are open."""
         from node.transport.admission import shut_path
 
         return shut_path(control_path(self._run_dir)).exists()
 
     def _wait(self, flag: int, deadline: float, verb: str) -> None:
+        """Wait until the socket is ready for `flag`. Raises `CommandError`: too late, or the supervisor is gone."""
         while True:
             remaining = deadline - monotonic()
             if wait_for_event(
@@ -226,8 +247,8 @@ class AdminConnection(Closing):
                     " programs that watch or control it",
                 )
             if remaining <= 0:
-                kind = UnfitEnvironmentError if self._is_for_node else LateSupervisorError
-                raise kind(
+                error_class = UnfitEnvironmentError if self._is_for_node else LateSupervisorError
+                raise error_class(
                     f"{self._name}: {self._to} did not answer {verb!r} in time; the request may"
                     " have begun, see: raftdeck status"
                 )
@@ -240,7 +261,7 @@ def report_start(run_dir: Path) -> None:
 
 
 def refuse_other_version(run_dir: Path) -> None:
-    """Raise `OtherVersionError` if a supervisor of another version answers. One that is frozen or gone passes."""
+    """Raise `OtherVersionError` if the supervisor runs another version. Do nothing if it is frozen or gone."""
     if not FileLock.is_held(run_dir):
         return
     with Control(run_dir) as control:
@@ -255,7 +276,11 @@ def refuse_other_version(run_dir: Path) -> None:
 def read_messages(
     control: Control, since: int, watch_s: float, *, fresh: bool = False
 ) -> tuple[list[status.messages.MessageRecord], int]:
-    """Return the records that changed after a version, in the order of time, and the newest version."""
+    """Return the message records that changed after the version `since`, oldest first, and the newest version.
+
+    For the next `watch_s` seconds, the nodes also record appends, heartbeats and syncs. With `fresh`, every running
+    node reports its records before the first page is read.
+    """
     pages: list[list[status.messages.MessageRecord]] = []
     while True:
         request = GetMessages(since, watch_ms=round(watch_s * 1000), fresh=fresh and not pages)
@@ -267,7 +292,10 @@ def read_messages(
 
 
 class MessageFeed(Closing):
-    """Follows the messages of a running cluster. `CommandError`: the supervisor is gone."""
+    """Follows the messages between the nodes of a running cluster. `CommandError`: the supervisor is gone.
+
+    The nodes record appends, heartbeats and syncs only while a feed holds a *lease*, which lasts `LEASE_S`.
+    """
 
     def __init__(self, run_dir: Path) -> None:
         self._control = Control(run_dir)
@@ -281,6 +309,7 @@ class MessageFeed(Closing):
 
     def renew(self) -> None:
         """Renew the lease, and fetch no record."""
+        # No record has so high a version.
         self._control.request(GetMessages(since=1 << 62, watch_ms=round(LEASE_S * 1000)))
 
     @override
@@ -300,11 +329,13 @@ class FrameStream:
         self._socket.set(zmq.SUBSCRIBE, b"frame")
         self._pid = os.getpid()
         self.malformed = 0
+        """How many frames could not be decoded."""
 
     def newest(self, timeout_s: float) -> status.frames.ClusterFrame | None:
-        """Wait for a frame and return the newest one, which was sent within the last second; None after the timeout.
+        """Return the newest frame, waiting for one if necessary; None after the timeout, or if it is malformed.
 
-        If only older frames have queued up, it waits up to a second for the next one, whatever the timeout.
+        A frame older than a second is never returned. If only such frames are queued, this waits at least a second
+        for a new one, even with a shorter timeout.
         """
         check_seconds("timeout_s", timeout_s)
         _refuse_fork(self._pid)
@@ -324,15 +355,15 @@ class FrameStream:
             return None
 
     def _take_last(self) -> tuple[memoryview | None, bool]:
-        """Empty the queue. Return its last frame, and whether that is old."""
-        self._dialer.maintain()
+        """Empty the queue. Return its last frame, still encoded, and whether that is older than `FRAME_AGE_S_MAX`."""
+        self._dialer.maintain()  # reconnect if that is due
         last = None
         while parts := receive_parts(self._socket):
             last = parts
         if last is None:
             return None, False
-        _, stamp, packed = last
-        _, sent_ms = FRAME_STAMP.unpack(stamp)
+        _, header, packed = last  # the first part is the topic
+        _, sent_ms = FRAME_STAMP.unpack(header)
         return packed, monotonic() - sent_ms / 1000 > FRAME_AGE_S_MAX
 
     def close(self) -> None:
@@ -342,7 +373,7 @@ class FrameStream:
 
 
 def _refuse_fork(made_by: int) -> None:
-    """Raise `CommandError` in a forked child, because ZeroMQ's threads exist only in the parent."""
+    """Raise `CommandError` unless this process has the pid `made_by`: ZeroMQ's threads do not survive a fork."""
     if os.getpid() != made_by:
         raise UnfitEnvironmentError(
             "this process was forked and has no connection to the cluster; connect again with"
@@ -351,12 +382,14 @@ def _refuse_fork(made_by: int) -> None:
 
 
 def _new_context() -> zmq.Context[zmq.Socket[bytes]]:
-    if why := shortage(1):
-        raise OSError(errno.EMFILE, why)
+    """Return a ZeroMQ context. Raises OSError if too few file descriptors are free for it and one socket."""
+    if problem := shortage(1):
+        raise OSError(errno.EMFILE, problem)
     return zmq.Context()
 
 
 def _new_socket(context: zmq.Context[zmq.Socket[bytes]], kind: int) -> zmq.Socket[bytes]:
+    """Return a socket that drops unsent data on close, reconnects after 10 ms, and queues up to 64 messages."""
     socket = context.socket(kind)
     socket.set(zmq.LINGER, 0)
     # Not IMMEDIATE: with it, answers that are not read yet are lost when the peer leaves.

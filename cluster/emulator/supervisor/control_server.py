@@ -2,6 +2,8 @@
 
 A refusal has the payload of `CommandError.encode`. Beside its own fields, a request may name the pid of its
 `supervisor` and a deadline. Another supervisor, or one that reads it too late, refuses it.
+
+A request that takes time becomes an *operation*: a generator that the supervisor's loop advances once per turn.
 """
 
 import os
@@ -56,7 +58,7 @@ class ControlServer:
         return bool(self._pending)
 
     def take_requests(self) -> None:
-        """Read the requests that have arrived. Answer each at once, or begin its operation."""
+        """Read up to `REQUESTS_PER_TURN` requests. Answer each at once, or begin its operation. Drop malformed ones."""
         for _ in range(REQUESTS_PER_TURN):
             try:
                 client, *parts = self._socket.recv_multipart(zmq.NOBLOCK)
@@ -76,7 +78,7 @@ class ControlServer:
                 self._refuse(client, envelope.number, error)
 
     def step(self) -> None:
-        """Step every operation once. Answer those that ended."""
+        """Advance every operation once. Send the result or the error of those that have ended."""
         for pending in list(self._pending):
             try:
                 next(pending.operation)
@@ -88,7 +90,10 @@ class ControlServer:
                 self._refuse(pending.client, pending.number, error)
 
     def give_up(self, aftermath: Callable[[AnyRequest], str]) -> None:
-        """Refuse all running and future operations. `aftermath` says what becomes of a request that has begun."""
+        """Cancel the running operations and refuse new ones, because the cluster is going down.
+
+        `aftermath` returns the text that tells the client what becomes of its unfinished request.
+        """
         self._is_closing = True
         for pending in self._pending:
             pending.operation.close()
@@ -97,7 +102,9 @@ class ControlServer:
         self._pending.clear()
 
     def _serve(self, client: bytes, envelope: admin.Request) -> None:
+        """Answer a request at once, or queue its operation for `step`. Raises `CommandError` to refuse it."""
         arguments = dict(envelope.args)
+        # The request may have been meant for an earlier supervisor of this cluster.
         if arguments.pop("supervisor", None) not in (None, os.getpid()):
             raise NoClusterError(f"cluster {self._cluster_name!r}: {RESTARTED}")
         if envelope.has_expired:

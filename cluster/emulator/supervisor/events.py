@@ -39,9 +39,9 @@ class EventLog:
 
     @contextlib.contextmanager
     def credited(self, nodes: Iterable[int], step: str) -> Iterator[None]:
-        """While the block runs, add the scenario's step to every event that a command causes.
+        """While the block runs, label the user-caused events of these nodes with `step`, the name of a scenario's step.
 
-        A node that another block has credited keeps that step.
+        If another block has already labelled a node, its label stays. An empty `step` labels nothing.
         """
         credited = {node: step for node in nodes if step and node not in self._steps}
         self._steps |= credited
@@ -52,7 +52,7 @@ class EventLog:
                 self._steps.pop(node, None)
 
     def step_of(self, node: int) -> str:
-        """Return the step that is credited with a node's events now; empty if none is."""
+        """Return the scenario step with which `credited` labels a node's events now; empty if there is none."""
         return self._steps.get(node, "")
 
     def begin_shutdown(self) -> None:
@@ -102,13 +102,16 @@ class EventLog:
         return self.add(MARK, text, cause="user", effect=effect, step=step)
 
     def since(self, sequence: int, limit: int = EVENTS_KEPT_MAX) -> tuple[Event, ...]:
-        """Return the events after a number, oldest first, at most the newest `limit`."""
+        """Return the events after the number `sequence`, oldest first. Of more than `limit`, return the newest."""
         count = min(limit, len(self._events), max(0, self._sequence - sequence))
         return tuple(self._events)[-count:] if count else ()
 
 
 class MessageEvents:
-    """Adds the events for refused votes and repaired logs, at the times of their messages."""
+    """Turns the records of Raft messages into events: a refused vote, or a *repair* of a follower's log by its leader.
+
+    Each event gets the time of its message.
+    """
 
     def __init__(
         self, events: EventLog, groups: int, read_statuses: Callable[[], Iterable[None]] = tuple
@@ -120,9 +123,13 @@ class MessageEvents:
         """The running `_add_repairs`. Each call of `step` advances it once."""
         self._filter = EventFilter(groups)
         self._repairs: list[tuple[Notice, int]] = []
+        """The repairs that wait for `step`, each with the time of its message (Unix microseconds)."""
 
     def take(self, record: MessageRecord) -> None:
-        """Take a new record. A repair waits for `step`, because its leader's status may not be read yet."""
+        """Add the event for a new message record, if it deserves one.
+
+        A repair waits for `step`, because the election of its leader may not be in the event log yet.
+        """
         if (notice := self._filter.take(record)) is None:
             return
         if notice.kind == "repaired":
@@ -131,20 +138,21 @@ class MessageEvents:
             self._add(notice, record.at_us)
 
     def step(self) -> None:
-        """Add the repairs whose leaders are known by now. Call it when all sockets have been read."""
+        """Advance the running `_add_repairs`, or begin one if repairs wait. Call it after all sockets were read."""
         is_finished = next(self._adding, True)  # it yields None while it waits
         if is_finished and self._repairs:
             self._adding = self._add_repairs()
             next(self._adding, None)
 
     def _add_repairs(self) -> Iterator[None]:
-        """Add the events of the waiting repairs. First read the statuses, so that each follows its leader's election."""
+        """Add the events of the waiting repairs. Read the statuses first, so that each follows the election."""
         repairs, self._repairs = self._repairs, []
         yield from self._read_statuses()
         for notice, at_us in repairs:
             self._add(notice, at_us)
 
     def _add(self, notice: Notice, at_us: int) -> None:
+        """Add an event, dated back to its message's time `at_us` (Unix microseconds)."""
         self._events.add(
             notice.kind,
             notice.text,

@@ -1,4 +1,8 @@
-"""Decides when the supervisor polls the status of the nodes, and when it publishes the frame."""
+"""Decides when the supervisor polls the status of the nodes, and when it publishes the frame.
+
+A *frame* is the status of the whole cluster. All nodes report at the same *instants*: multiples of the poll interval
+on the monotonic clock.
+"""
 
 import time
 from collections.abc import Mapping
@@ -29,7 +33,7 @@ ANSWER_S: Final = 0.025
 
 @dataclass(slots=True, kw_only=True)
 class FrameSchedule:
-    """Main thread. All times are on the monotonic clock."""
+    """The times of the next poll and the next frame, on the monotonic clock. Main thread."""
 
     groups: int
     processes: Mapping[int, NodeProcess]
@@ -59,14 +63,14 @@ class FrameSchedule:
         self._next_poll_s = 0.0
 
     def is_poll_due(self) -> bool:
-        """Tell whether to call `poll`. Gateways that wait for a frame shorten the current interval."""
+        """Tell whether to call `poll`. While the gateways wait for news, the next poll is at most 0.2 s away."""
         now = time.monotonic()
         if self.gateways.are_eager:
             self._next_poll_s = min(self._next_poll_s, now + 2 * POLL_NS_WATCHED / 1e9)
         return now >= self._next_poll_s
 
     def poll(self) -> None:
-        """Ask all nodes for their status at the newest instant."""
+        """Ask all nodes for their status at the newest instant, and schedule a poll just after the next instant."""
         cpu_s = time.thread_time()
         interval_ns = self._interval_ns(cpu_s - self._cpu_s)
         next_ns = (time.monotonic_ns() // interval_ns + 1) * interval_ns
@@ -91,10 +95,10 @@ class FrameSchedule:
         return True
 
     def _interval_ns(self, spent_s: float) -> int:
-        """Return the time between two polls, given the CPU time of the last interval.
+        """Return the time between two polls. `spent_s` is the CPU time that this thread used in the last interval.
 
-        Frames never take more than `SHARE_MAX` of a core. With very many active groups on many nodes,
-        there are fewer frames. With `FEW_GROUPS`, the time for notes of messages makes no status late.
+        Polls are frequent while a subscriber or a gateway waits for frames. The interval doubles until `spent_s` is
+        at most `SHARE_MAX` of it.
         """
         is_watched = self.publisher.watched or self.gateways.are_eager
         interval_ns = POLL_NS_WATCHED if is_watched else POLL_NS_ALONE
@@ -102,6 +106,7 @@ class FrameSchedule:
             interval_ns *= 2
         while interval_ns / 1e9 < spent_s / SHARE_MAX:
             interval_ns *= 2
+        # With few groups, the CPU time goes to recording messages and not to frames, so it must not delay the polls.
         if self.messages.is_watched and self.groups <= FEW_GROUPS:
             interval_ns = min(interval_ns, POLL_NS_WITH_NOTES if is_watched else POLL_NS_ALONE)
         return interval_ns

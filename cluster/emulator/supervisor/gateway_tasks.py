@@ -1,4 +1,4 @@
-"""What a test that is repeated on one cluster asks of the gateways. None of it is a fault."""
+"""Tasks that bring the etcd and Kafka gateways to a known state, when a test is repeated on one cluster."""
 
 import time
 
@@ -10,15 +10,15 @@ from cluster.emulator.supervisor.protocol import GatewayTask
 def run_gateway_task(operations: Operations, task: GatewayTask) -> Operation[None]:
     """Run a task, and wait until all gateways have completed it."""
     match task:
-        case "drain":
+        case "drain":  # finish background work, such as late writes
             operations.gateways.drain()
-        case "fence":
+        case "fence":  # end the sessions of silent Kafka brokers now
             operations.observer.controller.expire_sessions(time.monotonic())
-        case "update":
+        case "update":  # tell the gateways the newest leader
             operations.gateways.see((yield from operations.fresh_frame()))
-        case "reset":
+        case "reset":  # give the Kafka brokers their first roles back, and restart them
             operations.observer.controller.forget_absences()
             operations.gateways.see((yield from operations.fresh_frame()))
             operations.gateways.restart("kafka")
-    if late := (yield from operations.gateways.settle()):
-        raise OperationFailedError(late[0])
+    if errors := (yield from operations.gateways.settle()):
+        raise OperationFailedError(errors[0])

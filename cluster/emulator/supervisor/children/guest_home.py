@@ -1,6 +1,7 @@
 """The process backend for a user's program or a real server, which runs as the child of a wrapper.
 
-Signals go to both the wrapper and the program. Resource limits apply only to the program.
+Signals go to both the wrapper and the program. Resource limits apply only to the program. The *family* is all
+descendants of the wrapper: the program, its children, and the tracer that watches their files.
 """
 
 import contextlib
@@ -26,7 +27,10 @@ from node.system.processes import first_free_descriptor, set_soft_limit
 
 
 class GuestHome(LocalBackend):
-    """A `LocalBackend` whose process is a wrapper, such as `cluster.kinds.program.host`. Its end kills the program."""
+    """A `LocalBackend` whose process is a wrapper, such as `cluster.kinds.program.host`.
+
+    When the wrapper ends, the program is killed.
+    """
 
     def __init__(
         self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter
@@ -36,11 +40,11 @@ class GuestHome(LocalBackend):
 
     @override
     def spawn(self) -> None:
-        """See `ProcessBackend`."""
+        """Start the wrapper, tell it which start of the node this is, and begin to track its descendants."""
         self._starts += 1
         options = {**self._config.entry_options, "start": self._starts}
         self._config = replace(self._config, entry_options=options)
-        earlier_pids = psutil.pids()
+        earlier_pids = psutil.pids()  # none of these is a descendant, so `Family` can skip them
         super().spawn()
         assert self.pid is not None
         self._family = Family(self.pid, earlier_pids)
@@ -51,19 +55,19 @@ class GuestHome(LocalBackend):
 
     @override
     def signal(self, number: signal.Signals) -> None:
-        """See `ProcessBackend`. The wrapper itself passes SIGTERM on."""
+        """Send a signal to the wrapper and its descendants. SIGTERM goes only to the wrapper, which passes it on."""
         if self.pid is None:
             return
-        # The wrapper has its own session before it starts the program, so these groups are never ours.
         if number == signal.SIGKILL:
             self._family.members()  # list them now: after the kill they have another parent
         super().signal(number)
         if number != signal.SIGTERM:
+            # This signals whole process groups. None is the supervisor's, because the wrapper has its own session.
             self._family.signal(number)
 
     @override
     def reap(self) -> int | None:
-        """See `ProcessBackend`. It also kills the groups that were too young for the wrapper to know."""
+        """If the wrapper has ended, kill the descendants that it left behind, and return its exit code once."""
         if (code := super().reap()) is not None:
             self._family.signal(signal.SIGKILL)
         return code
@@ -72,15 +76,16 @@ class GuestHome(LocalBackend):
     def limit(self, kind: int, soft: int | None) -> None:
         """Set a soft limit of the program's processes. None restores the limit that the wrapper has.
 
-        A small program would never reach a fixed limit of descriptors, so it is limited to those that it has open.
+        For descriptors, the value of `soft` is ignored, because a small program would never reach a fixed limit.
+        Each process gets a limit at which it cannot open another file.
         """
         if self.pid is None:
             return
-        usual = set_soft_limit(self.pid, kind)  # without a value, this only reads
+        wrapper_limit = set_soft_limit(self.pid, kind)  # without a value, this only reads
         for pid in self._of_program(self._family.members()):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError, PermissionError):
                 if soft is None:
-                    set_soft_limit(pid, kind, usual)
+                    set_soft_limit(pid, kind, wrapper_limit)
                 elif kind == resource.RLIMIT_NOFILE:
                     set_soft_limit(pid, kind, first_free_descriptor(pid))
                 else:
@@ -88,7 +93,7 @@ class GuestHome(LocalBackend):
 
     @override
     def usage(self) -> Usage | None:
-        """See `ProcessBackend`. CPU time and memory are those of the program with its children."""
+        """Return whether the wrapper is frozen, and the program's CPU and memory use; None if the wrapper has ended."""
         wrapper = super().usage()
         if wrapper is None:
             return None
@@ -111,11 +116,12 @@ class GuestHome(LocalBackend):
                 self._members[pid] = member
                 cpu_percent += member.cpu_percent()
                 rss_bytes += member.memory_info().rss
+        # psutil's first CPU reading of a process is a meaningless 0.
         self._program_cpu_percent = cpu_percent if previous else None
         self._program_rss_bytes = rss_bytes or None
 
     def _of_program(self, pids: set[int]) -> Iterator[int]:
-        """Yield the pids that belong to the program. That leaves out the tracer, which is in the wrapper's process group."""
+        """Yield the pids of the program. That leaves out the tracer, which is in the wrapper's process group."""
         for pid in pids:
             try:
                 group = os.getpgid(pid)
@@ -126,4 +132,7 @@ class GuestHome(LocalBackend):
 
     @override
     def _remove_sockets(self) -> None:
-        """Keep the sockets, because they tell the other wrappers that this node has started once. A wrapper replaces its own."""
+        """Keep the sockets: they tell the other wrappers that this node has started before.
+
+        A new wrapper replaces its own sockets.
+        """

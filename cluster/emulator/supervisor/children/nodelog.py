@@ -46,12 +46,12 @@ class NodeLog:
             self._file = None
 
     def note(self, text: str) -> None:
-        """Append a line of the supervisor. Ignore a full disk."""
+        """Append a line from the supervisor, marked with `---`. Ignore write errors, such as a full disk."""
         with contextlib.suppress(OSError), self.path.open("ab") as file:
             file.write(f"--- {text}\n".encode())
 
     def rotate(self) -> None:
-        """Move the content to `node.log.1` if the file is too large. Of a flood, only the end is kept."""
+        """If the file is too large, move its content to `node.log.1`: at most the last `2 * LOG_BYTES_MAX` bytes."""
         with contextlib.suppress(OSError):  # the node's log must never hurt the cluster
             size = self.path.stat().st_size
             if size <= LOG_BYTES_MAX:
@@ -65,7 +65,7 @@ class NodeLog:
             self._start = 0
 
     def last_lines(self, count: int) -> tuple[str, ...]:
-        """Return the last lines that the newest process of the node wrote."""
+        """Return the last lines that the node's newest process wrote, without the supervisor's `---` notes."""
         if self._file is None:
             return ()
         try:

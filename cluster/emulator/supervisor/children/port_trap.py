@@ -3,6 +3,8 @@
 Theory of operation. A test that has seen a refused connection without a destination asks for a trap. The trap is a
 listener that drops every SYN, because it demands a time to live that no packet has. The socket counts these drops. After
 the first one the trap closes, so the caller is refused when it repeats its SYN, a second later. No `connect` succeeds.
+
+An *arrival* is the time at which a client last called a node. Tests read it from a file in the run directory.
 """
 
 import contextlib
@@ -18,6 +20,7 @@ from cluster.common.files.endpoints import HOST
 _IP_MINTTL: Final = 21
 _SO_MEMINFO: Final = 55
 _DROPS: Final = struct.Struct("32xI")
+"""The ninth 32-bit counter of `SO_MEMINFO`: the packets that the socket has dropped."""
 _TTL_MAX: Final = 255
 
 
@@ -29,9 +32,10 @@ class PortTrap:
         self._node = node
         self._socket: socket.socket | None = None
         self._is_used = False
+        """Whether the trap has been opened in this outage."""
 
     def step(self, port: int) -> None:
-        """Open the trap if a test wants it, and report a call as an arrival. Only while the gateway is dead."""
+        """Open the trap if a test has asked for it, or check the open trap. Call it only while the gateway is dead."""
         with contextlib.suppress(OSError):  # the test then sees no call
             if self._socket is not None:
                 self._report(self._socket)
@@ -40,7 +44,7 @@ class PortTrap:
                 self._socket = _deaf_listener(port)
 
     def end_outage(self, port: int) -> None:
-        """Give the port back. Call it before the gateway starts."""
+        """Free the port, and remove the test's request for a trap. Call it before the gateway starts."""
         self._close()
         self._is_used = False
         with contextlib.suppress(OSError):  # usually nobody has asked
@@ -68,5 +72,5 @@ def _deaf_listener(port: int) -> socket.socket:
         listener.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, _TTL_MAX)
         listener.bind((HOST, port))
         listener.listen()
-        undo.pop_all()
+        undo.pop_all()  # no error, so the socket stays open
     return listener

@@ -16,11 +16,11 @@ from node.system.orphans import die_with_parent
 
 
 def main(module: str, run_dir: Path, supervisor_pid: int) -> None:
-    """Load the module's imports, report that on stdin, and serve as a forker."""
-    if not die_with_parent(supervisor_pid):
+    """Load the module's imports, report readiness on the socket that is stdin, and then fork on request."""
+    if not die_with_parent(supervisor_pid):  # the supervisor has ended already
         return
     gc.disable()  # until the code is loaded, a collection finds next to nothing
-    runpy.run_module(module)
+    runpy.run_module(module)  # not as `__main__`, so the program does not start
     gc.freeze()  # otherwise a collection would copy the pages that its forks share
     requests = socket.socket(fileno=0)
     requests.send(b"!")

@@ -1,6 +1,7 @@
 """Where the process of a node lives: on this machine, or on a host of Ray (`cluster.emulator.supervisor.hosts`).
 
-A backend, also called the node's *home*, only starts, signals and measures. `cluster.emulator.supervisor.children.processes` says what that means.
+A backend, also called the node's *home*, only starts, signals and measures.
+`cluster.emulator.supervisor.children.processes` derives the node's state from the results.
 
 The main thread must start the process, because Linux kills it when the *thread* that started it ends.
 SIGCHLD tells the supervisor that a process may have ended, also one on another host.
@@ -76,19 +77,19 @@ class ProcessBackend(Protocol):
         """Send a signal, if there is a process."""
 
     def limit(self, kind: int, soft: int | None) -> None:
-        """Set a soft limit of the module `resource`; None: the process's own."""
+        """Set the soft limit `kind`, such as `resource.RLIMIT_NOFILE`. None restores the original limit."""
 
     def usage(self) -> Usage | None:
         """Return the state and the resource use of the process; None if it has ended."""
 
     def reap(self) -> int | None:
-        """Return the exit code, or the signal below zero, once. None while the process runs."""
+        """Return the exit code, or the negative signal number, once after the process has ended; otherwise None."""
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """Bring the rules of faults to the node's host. Call it until it returns True."""
+        """Send the rules of the active faults to the node's host. Call it until it returns True."""
 
     def leave(self) -> None:
-        """The node has left the cluster. Remove its run files, so that the clients forget it."""
+        """Remove the run files of a node that has left the cluster, so that the clients forget it."""
 
 
 class LocalBackend:
@@ -100,6 +101,7 @@ class LocalBackend:
     def __init__(
         self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter
     ) -> None:
+        """`module` is run with `python -m`, and `paths` are the directories that Python searches first."""
         self.log = NodeLog(config.data_dir / "node.log")
         self.pid: int | None = None
         self.has_process = False
@@ -111,14 +113,17 @@ class LocalBackend:
         self._child: Child | None = None
         self._lifeline = -1
         self._usual_limits: dict[int, int] = {}
+        """By resource: the soft limit with which the process started."""
         self._measured: psutil.Process | None = None
+        """psutil's handle on the process; None until the first measurement."""
         self._measured_at = 0.0
         self._cpu_s = 0.0
+        """The CPU time that the process had used at `_measured_at`."""
         self._usage = UNMEASURED
         self._traced: _TracerStop | None = None
 
     def configure(self, settings: Mapping[str, Any]) -> None:
-        """See `ProcessBackend`."""
+        """Change fields of the configuration with which the next process starts."""
         self._config = replace(self._config, **settings)
 
     def spawn(self) -> None:
@@ -166,6 +171,7 @@ class LocalBackend:
     def limit(self, kind: int, soft: int | None) -> None:
         """Set a soft resource limit of the process. None restores the limit with which it started."""
         if self.pid is not None:
+            # Without a value, `set_soft_limit` only reads. The first reading is the original limit.
             usual = self._usual_limits.setdefault(kind, set_soft_limit(self.pid, kind))
             set_soft_limit(self.pid, kind, usual if soft is None else soft)
 
@@ -177,7 +183,7 @@ class LocalBackend:
         if self.pid is None:
             return None
         now = time.monotonic()
-        _, cpu_percent, rss_bytes = self._usage
+        _, cpu_percent, rss_bytes = self._usage  # these stay until the next measurement is due
         try:
             if self._measured is None:
                 self._measured = psutil.Process(self.pid)
@@ -185,7 +191,7 @@ class LocalBackend:
                 self._measured_at = now
             elif now >= self._measured_at + MEASURE_INTERVAL_S:
                 cpu_s, rss_bytes = self._totals(self._measured)
-                used_s = max(0, cpu_s - self._cpu_s)
+                used_s = max(0, cpu_s - self._cpu_s)  # the total falls when a child ends
                 cpu_percent = round(100 * used_s / (now - self._measured_at), 1)
                 self._cpu_s = cpu_s
                 self._measured_at = now
@@ -199,7 +205,7 @@ class LocalBackend:
         """Return the CPU seconds and the resident bytes of a node, with the children that run its engine."""
         cpu_s = _cpu_seconds(node)
         rss_bytes = node.memory_info().rss
-        if self._config.engine == BADGER:
+        if self._config.engine == BADGER:  # this engine runs in child processes
             for child in children_of(node.pid):
                 with contextlib.suppress(psutil.Error):  # it has just ended
                     cpu_s += _cpu_seconds(child)
@@ -209,8 +215,8 @@ class LocalBackend:
     def _is_frozen(self, process: psutil.Process, now: float) -> bool:
         """Tell whether a signal or a debugger keeps the process from running.
 
-        Under a tracer, the kernel shows one state for a system call, a breakpoint and SIGSTOP. Only the
-        first one soon ends, which the number of context switches shows.
+        Under a tracer, a system call, a breakpoint and SIGSTOP all show as a tracing stop. The stop at a system call
+        is brief. So the process counts as frozen after `TRACED_S` without a context switch, or if it was frozen before.
         """
         status = process.status()
         if status != psutil.STATUS_TRACING_STOP:
@@ -222,7 +228,7 @@ class LocalBackend:
         return self._usage.is_frozen or now >= self._traced.first_seen_s + TRACED_S
 
     def reap(self) -> int | None:
-        """Return the exit code once, if the process has ended. A signal is below zero."""
+        """Return the exit code, or the negative signal number, once after the process has ended; otherwise None."""
         code = self._child.poll() if self._child else None
         if code is None:
             return None
@@ -234,11 +240,11 @@ class LocalBackend:
         return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `ProcessBackend`. The node reads the same run directory."""
+        """Return True at once, because a local node reads the rules from the supervisor's run directory."""
         return True
 
     def leave(self) -> None:
-        """See `ProcessBackend`."""
+        """Remove the configuration file and the sockets of a node that has left the cluster, and close its log."""
         self._config_path.unlink(missing_ok=True)
         self.log.close()
         self._remove_sockets()

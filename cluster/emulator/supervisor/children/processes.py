@@ -1,6 +1,7 @@
-"""The state of one node's process, as the supervisor knows it. `cluster.emulator.supervisor.children.process_backend` talks to the kernel.
+"""The state of one node's process, as the supervisor knows it.
 
-The name of an end follows from the command that was given before it:
+The node's *home* is its `ProcessBackend`, which talks to the kernel. A *plan* marks an outage as planned work, such as
+a restart, and not as a fault. The *intent* is the last command to end the process. It decides how the end is named:
 
     command       ended by               name
     kill          SIGKILL                killed (user)
@@ -50,7 +51,7 @@ class Exited:
 
     @property
     def number(self) -> int:
-        """Return the exit code, or the signal's number below zero."""
+        """The exit code, or the negative number of the signal."""
         if self.signal is not None:
             return -self.signal
         return self.code or 0
@@ -59,7 +60,8 @@ class Exited:
     def __str__(self) -> str:
         if self.signal is not None:
             return f"signal {signal.Signals(self.signal).name}"
-        if self.code == NodeExit.DECLARED_EXIT:  # it is shown only if the recipe does not excuse it
+        # "Declared exit" would mislead: users see this code only if the server's recipe does not excuse the exit.
+        if self.code == NodeExit.DECLARED_EXIT:
             return f"exit {self.code}"
         for known in NodeExit:
             if known == self.code:
@@ -82,7 +84,7 @@ NO_PLAN: Final = Plan("")
 
 @dataclass(frozen=True, slots=True)
 class NodeProgram:
-    """The program that runs as a node. raftdeck's own, the wrapper of a user's program or of a server, or one with a planted bug.
+    """The program that runs as a node: raftdeck's own, a variant of it, or a wrapper for a user's program or a server.
 
     `LocalCluster.launch` takes it as an argument. It is never stored on disk, because a data
     directory must not be able to choose code that raftdeck runs.
@@ -124,10 +126,11 @@ class NodeProgram:
         from cluster.kinds.server.launch import host_options, server_in
 
         options = host_options(server, args, properties, network)
-        found = cls(load_kind("server").module, options=options)
-        if server_in(found).network == "packets":
-            return replace(found, kind_name="packets")
-        return found
+        program = cls(load_kind("server").module, options=options)
+        # The network may come from the recipe. With "packets", the nodes are of a separate kind.
+        if server_in(program).network == "packets":
+            return replace(program, kind_name="packets")
+        return program
 
     @property
     def kind(self) -> NodeKind:
@@ -148,18 +151,25 @@ class NodeProgram:
 
     @property
     def shared_module(self) -> str | None:
-        """The module that the forker loads. A special node has none, because it may change any import."""
+        """The module that the forker imports once for all nodes; None if each node starts a new interpreter.
+
+        A program with its own `paths` or `module` gets None, because it may replace any imported module.
+        """
         kind = self.kind
         return None if self.paths or self.module != kind.module else kind.preload or None
 
     def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalBackend:
-        """Return a home on this machine in which this program runs."""
+        """Return the backend that runs this program as a process on this machine."""
         config = replace(config, entry_options=self.options)
-        home = GuestHome if self.kind.child else LocalBackend
-        return home(config, self.module, self.paths, starter or Starter())
+        # A kind has a `child` if its process is a wrapper around a user's program or a server.
+        backend_class = GuestHome if self.kind.child else LocalBackend
+        return backend_class(config, self.module, self.paths, starter or Starter())
 
     def watching(self, *, files: bool) -> NodeProgram:
-        """Return a wrapper that watches the own files of its program, or does not, whatever the power-loss mode."""
+        """Return a copy whose wrapper traces the program's file operations if `files` is true, and otherwise does not.
+
+        Without this option, the wrapper traces them only in power-loss mode or with an emulated disk.
+        """
         return replace(self, options={**self.options, WATCH: files})
 
     def encode(self) -> str:
@@ -168,7 +178,7 @@ class NodeProgram:
 
     @classmethod
     def decode(cls, text: str) -> NodeProgram:
-        """Decode the result of `encode`."""
+        """Decode the result of `encode`. The last element, the kind's name, is optional."""
         module, paths, options, *kind_name = json.loads(text)
         return cls(module, tuple(paths), options, kind_name="".join(kind_name))
 
@@ -184,15 +194,17 @@ class NodeProcess:
         self.home = home
         self.log = home.log
         self.spawned_ns = self.thawed_ns = 0
-        """When the newest start and the newest `thaw` began, on the monotonic clock."""
+        """When the newest start and the newest `thaw` (SIGCONT) began, on the monotonic clock."""
         self.plan = NO_PLAN
-        """It lasts from a planned stop until the node has returned, or a fault has hit it."""
+        """The planned work. It lasts from a planned stop until the node has returned, or a fault has hit it."""
         self._intent: Intent = "none"
         self._freeze_asked = self._thaw_asked = self._held_back = False
+        """Whether `freeze`, `thaw` or `hold_back` was called. `observe` derives the cause of a change from them."""
         self._exited: Exited | None = None
         self._last_log: tuple[str, ...] = ()
+        """The last lines of output before a crash."""
         self._limits: dict[int, dict[int, int]] = {}
-        """By resource: the limit of each fault."""
+        """By resource and fault number: the soft limit that the fault has set."""
         self._starts = 0
         self._state = ProcessState.STOPPED
         self._cause: Cause = "user"
@@ -241,7 +253,7 @@ class NodeProcess:
         return self.plan is not NO_PLAN and self.alive and self._intent == "none"
 
     def soft_limit(self, kind: int) -> int | None:
-        """Return the limit that faults have set with `limit`."""
+        """Return the lowest limit that an active fault has set for the resource `kind`; None if there is none."""
         return min(self._limits.get(kind, {}).values(), default=None)
 
     def lives(self, incarnation: int) -> bool:
@@ -280,7 +292,7 @@ class NodeProcess:
         self._become(ProcessState.RUNNING, "user")
 
     def ask_to_stop(self) -> None:
-        """Send SIGTERM for a clean stop. Thaw a frozen process first, or it would not get the signal."""
+        """Send SIGTERM for a clean stop. SIGCONT comes first, because a frozen process cannot handle SIGTERM."""
         self._intent = "stop"
         self._thaw_asked = True
         self.home.signal(signal.SIGCONT)
@@ -309,7 +321,10 @@ class NodeProcess:
         self.home.signal(signal.SIGCONT)
 
     def hold_back(self) -> bool:
-        """Stop the process until `let_run`, without calling it frozen. False if it does not run."""
+        """Send SIGSTOP to throttle the process until `let_run`. Its state stays RUNNING.
+
+        Return False, and do nothing, if the process is not running or has been told to end.
+        """
         if self._state is not ProcessState.RUNNING or self._intent != "none":
             return False
         self._held_back = True
@@ -317,13 +332,16 @@ class NodeProcess:
         return True
 
     def let_run(self) -> None:
-        """End `hold_back`. A process that was frozen meanwhile stays frozen."""
+        """End `hold_back` with SIGCONT, unless `freeze` was called meanwhile."""
         self._held_back = False
         if not self._freeze_asked:
             self.home.signal(signal.SIGCONT)
 
     def limit(self, kind: int, fault: int, soft: int | None) -> None:
-        """Set a soft limit of the module `resource` for a fault; None ends it. The lowest limit counts."""
+        """Set the soft limit that fault number `fault` puts on the resource `kind`; None removes it.
+
+        If several faults limit one resource, the process gets the lowest limit.
+        """
         if self.alive:
             limits = self._limits.setdefault(kind, {})
             if soft is None:
@@ -374,7 +392,7 @@ class NodeProcess:
             self.plan = NO_PLAN
 
     def truth(self) -> ProcessTruth:
-        """Return what the supervisor knows about the process, for a frame."""
+        """Return the status of the process, as `raftdeck status` and the dashboard show it."""
         exited = self._exited
         return ProcessTruth(
             state=self._state,
@@ -393,10 +411,11 @@ class NodeProcess:
 
 
 def _classify(intent: Intent, exited: Exited) -> tuple[ProcessState, Cause]:
-    """Return the state and the cause after the end of a process. The table at the top of this file has the rules."""
+    """Return the state and the cause after a process has ended, by the table at the top of this file."""
     if intent == "kill" and exited.signal == signal.SIGKILL:
         return ProcessState.KILLED, "user"
     exited_cleanly = exited.code in (NodeExit.CLEAN, NodeExit.DECLARED_EXIT)
+    # This includes "kill", because a slow stop can still finish just before the SIGKILL that follows it.
     if intent in ("stop", "kill") and (exited_cleanly or exited.signal == signal.SIGTERM):
         return ProcessState.STOPPED, "user"
     if exited.code == 0:

@@ -1,5 +1,6 @@
-"""The processes beside the nodes and gateways: the archiver, the exporter of metrics, the services, and the workload of guests.
+"""The *sidecars*: the processes that run beside the nodes and gateways.
 
+They are the archiver, the exporter of metrics, the services, and the workload for a user's program.
 Their output goes into the supervisor's log. Each calls `control.report_start`, for which `up` waits.
 """
 
@@ -23,7 +24,7 @@ RESTART_S: Final = 2.0
 def sidecars_of(
     spec: ClusterSpec, run_dir: Path, events: EventLog, starter: Starter
 ) -> list[Sidecar]:
-    """Return the sidecars that a cluster shall have."""
+    """Return the sidecars that `spec` asks for. Each starts with its first `step`."""
     modules = {}
     if spec.has_archiver:
         modules["the archiver"] = plugins.ARCHIVER
@@ -40,7 +41,7 @@ def sidecars_of(
 
 
 def launch_of(module: str, run_dir: Path) -> Launch:
-    """Return how a sidecar is started."""
+    """Return how a sidecar starts: with the supervisor's stdin (0) and stdout (1), and its stderr in a pipe."""
     return Launch(
         module, arguments=(str(run_dir), str(os.getpid())), streams=(0, 1, subprocess.PIPE)
     )
@@ -56,6 +57,7 @@ class Sidecar:
         self._starter = starter
         self._process: Child | None = None
         self._start_at = 0.0
+        """The earliest time for the next start, on the monotonic clock."""
         self.failure = ""
         """Why its last process has failed, if it has."""
         self.has_started = False
@@ -67,7 +69,7 @@ class Sidecar:
             self.has_started = True
 
     def step(self) -> None:
-        """Report the end of the process, and start a new one when that is due."""
+        """If the process has ended, add an event. Start a new process, at most once every `RESTART_S`."""
         process = self._process
         if process is not None and process.returncode is not None:
             self._process = None

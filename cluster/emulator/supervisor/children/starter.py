@@ -3,6 +3,9 @@
 Both ways give a child of this process with the same command line, descriptors and environment, which ends when
 this process does. The kernel ends a fork. A watchdog ends a new interpreter, because that may be frozen before it
 can ask the kernel. Only Linux has forkers: other systems cannot adopt their forks.
+
+A *forker* is a process that has the modules loaded already, and forks a child on request. Such a child
+becomes an orphan, which this process adopts. A *keeper* runs a node on another host.
 """
 
 import contextlib
@@ -47,7 +50,10 @@ class _Forker:
     is_loading: bool
 
     def fork(self, launch: Launch) -> int:
-        """Return the pid of a new child. The caller must adopt orphans. Raises OSError or UnicodeEncodeError."""
+        """Ask the forker for a new child, and return its pid. Raises OSError or UnicodeEncodeError.
+
+        The caller must have called `adopt_orphans`, so that it becomes the child's parent.
+        """
         assert not launch.paths, "they could replace modules that the forker has loaded"
         if self.process.poll() is not None or is_frozen(self.process.pid):
             raise ChildProcessError("it has ended or is frozen")
@@ -56,8 +62,9 @@ class _Forker:
             ours.settimeout(FORK_TIMEOUT_S)
             descriptors = [theirs.fileno(), *launch.streams, *launch.kept]
             socket.send_fds(self.requests, [msgspec.json.encode(launch)], descriptors)
+            # Close our copy, so that `recv` sees end of file if the fork fails.
             theirs.close()
-            if not (answer := ours.recv(16)):
+            if not (answer := ours.recv(16)):  # the child sends its pid in decimal
                 raise ChildProcessError("it did not fork")
             ours.send(b"!")  # without this confirmation, the child exits
             return int(answer)
@@ -68,19 +75,21 @@ class Starter:
 
     def __init__(self) -> None:
         self._forkers: dict[str, _Forker] = {}
-        """By the module that they start."""
+        """By the module that they start. The general forker has the key `_ANY_MODULE`."""
         self._children: dict[int, Child] = {}
         self._spawned: set[int] = set()
         """The pids of the children that are new interpreters. The watchdog ends these."""
         self._has_adopted = False
         """Whether this process has ever adopted orphans, and so may have children that it did not start."""
         self._reaps_orphans = False
+        """Whether this process adopts orphans all the time, and not only during a fork."""
         self._watchdog = Watchdog()
 
     def open_forker(self, module: str, run_dir: Path) -> None:
-        """Load a module, and fork the forker for all children. Call it before this process handles signals.
+        """Import `module`, and fork the general forker. Call it before this process handles signals.
 
-        From then on, all children must come from `start`. A process with threads gets no forker.
+        From then on, all children must come from `start`, because `reap` takes the exit code of any child.
+        A process with threads gets no forker, because threads do not survive a fork.
         """
         if not kernel_ends_orphans():
             return
@@ -93,20 +102,25 @@ class Starter:
             supervisor = os.getpid()
             if (pid := os.fork()) == 0:
                 ours.close()
+                # The forker stays in this call until it exits.
                 serve(theirs, supervisor, run_dir, module)
         self._children[pid] = process = Child(pid)
         self._forkers[_ANY_MODULE] = _Forker(process, ours, is_loading=False)
 
     def reap_orphans(self) -> None:
-        """From now on, also reap what a dead child leaves behind. All children must then come from `start`.
+        """From now on, adopt and reap the descendants of dead children. All children must then come from `start`.
 
-        An init may reap late or never. PostgreSQL does not start while its pid file names a zombie.
+        The system's init process may reap them late or never, and a zombie can block a restart: PostgreSQL does not
+        start while its pid file names one.
         """
         self._has_adopted = self._reaps_orphans = kernel_ends_orphans()
         adopt_orphans()
 
     def preload(self, module: str, run_dir: Path, variables: Mapping[str, str]) -> None:
-        """Start a forker for one module whose imports are slow, and which the other children must not have."""
+        """Start a separate forker for a module whose imports are slow, and which the other children must not load.
+
+        `variables` are added to its environment. Only Linux has forkers, so elsewhere this does nothing.
+        """
         if kernel_ends_orphans():
             ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
             with theirs:
@@ -117,35 +131,35 @@ class Starter:
                 self._forkers[module] = _Forker(self.start(launch), ours, is_loading=True)
 
     def is_loading(self, module: str) -> bool:
-        """Tell whether the forker for a module is still loading it. A start is quicker after that."""
+        """Tell whether the module's forker is still loading, so that waiting gives a quicker start. False if frozen."""
         forker = self._forkers.get(module)
         return forker is not None and forker.is_loading and not is_frozen(forker.process.pid)
 
     def start(self, launch: Launch) -> Child:
-        """Start a process. Raises OSError."""
-        stderr = -1
-        with contextlib.ExitStack() as always, contextlib.ExitStack() as undo:
-            if launch.streams[2] == subprocess.PIPE:
+        """Start a process: as a fork if possible, else as a new interpreter. Raises OSError."""
+        stderr = -1  # our end of the pipe for the child's stderr; -1 without a pipe
+        with contextlib.ExitStack() as on_exit, contextlib.ExitStack() as on_error:
+            if launch.streams[2] == subprocess.PIPE:  # the streams are stdin, stdout, stderr
                 stderr, child_stderr = os.pipe()
-                undo.callback(os.close, stderr)
-                always.callback(os.close, child_stderr)
+                on_error.callback(os.close, stderr)
+                on_exit.callback(os.close, child_stderr)
                 os.set_blocking(stderr, False)
                 launch = msgspec.structs.replace(
                     launch, streams=(*launch.streams[:2], child_stderr)
                 )
             pid = self._fork(launch) or self._spawn(launch)
-            undo.pop_all()
+            on_error.pop_all()
         self._children[pid] = child = Child(pid, stderr)
         self._update_watchdog()
         return child
 
     def _fork(self, launch: Launch) -> int | None:
-        """Start a process through the module's own forker, or else the general one. Return its pid; None if neither can."""
+        """Start a process through the module's own forker, or else the general one. Return its pid, or None."""
         for module in (launch.module, _ANY_MODULE):
             forker = self._forkers.get(module)
             if forker is not None and not forker.is_loading:
                 self._has_adopted = True
-                adopt_orphans()
+                adopt_orphans()  # the fork becomes an orphan, and we must become its parent
                 try:
                     return forker.fork(launch)
                 except (OSError, UnicodeEncodeError) as error:
@@ -174,14 +188,17 @@ class Starter:
 
     @property
     def descriptors(self) -> set[int]:
-        """What `receive` waits for."""
+        """The descriptors to poll for `receive`: the sockets of loading forkers, and the children's stderr pipes."""
         loading = {
             forker.requests.fileno() for forker in self._forkers.values() if forker.is_loading
         }
         return loading | {child.stderr for child in self._children.values() if child.stderr >= 0}
 
     def receive(self, ready: Container[object]) -> None:
-        """Note which forkers have finished loading, and copy the children's stderr. `ready` has the readable `descriptors`."""
+        """Note which forkers have finished loading, and copy the children's stderr.
+
+        `ready` holds those of `descriptors` that are readable.
+        """
         for forker in self._forkers.values():
             if forker.requests.fileno() in ready:
                 forker.is_loading = False
@@ -190,7 +207,7 @@ class Starter:
                 child.copy_stderr()
 
     def reap(self) -> None:
-        """Give each child that has ended its `returncode`. Call it after SIGCHLD."""
+        """Record the exit code of each child that has ended, and forget dead forkers. Call it after SIGCHLD."""
         if self._has_adopted:  # this also reaps adopted orphans, such as the program of a dead node
             for pid, code in reap_children().items():
                 if pid in self._children:

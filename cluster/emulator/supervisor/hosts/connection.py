@@ -1,4 +1,8 @@
-"""Connects this process to a Ray cluster, and runs functions there."""
+"""Connects this process to a Ray cluster, and runs functions there.
+
+`on` is the value of `--on`: "ray" for the Ray cluster that this machine belongs to, or the address of a Ray cluster.
+The *head* is the host that coordinates Ray.
+"""
 
 import contextlib
 import logging
@@ -26,7 +30,7 @@ WATCH_S: Final = 1.0
 
 
 def connect(on: str) -> Any:
-    """Return the module `ray`, connected. Ray brings our code to the hosts. Raises `CommandError`."""
+    """Connect to Ray, which ships our code to the hosts, and return the module `ray`. Raises `CommandError`."""
     check_on(on)
     if on == "ray" and os.environ.get("RAY_ADDRESS") == "local":
         raise UnfitEnvironmentError(
@@ -41,7 +45,10 @@ def connect(on: str) -> Any:
 
     if ray.is_initialized():
         return ray
-    code: dict[str, Any] = {"py_modules": list(map(str, packages())), "excludes": ["__pycache__"]}
+    runtime_env: dict[str, Any] = {
+        "py_modules": list(map(str, packages())),
+        "excludes": ["__pycache__"],
+    }
     quiet: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
     address = "auto" if on == "ray" else on
     try:
@@ -49,9 +56,9 @@ def connect(on: str) -> Any:
         # where their host may have an older checkout.
         with tempfile.TemporaryDirectory(prefix="raftdeck-") as directory:
             Path(directory, "code.sha256").write_text(code_digest(), encoding="ascii")
-            code["working_dir"] = directory
+            runtime_env["working_dir"] = directory
             # In another thread, Ray also leaves our signal handlers alone.
-            within(CONNECT_S, lambda: ray.init(address, runtime_env=code, **quiet))
+            within(CONNECT_S, lambda: ray.init(address, runtime_env=runtime_env, **quiet))
     except Exception as error:  # Ray raises many kinds
         raise _unreachable(on, error) from None
     return ray
@@ -73,7 +80,10 @@ def _unreachable(on: str, error: Exception) -> UnfitEnvironmentError:
 
 
 def in_thread[T](function: Callable[[], T]) -> Future[T]:
-    """Run a function in a new thread, so that the caller can stop waiting: without its head, Ray ignores timeouts."""
+    """Run a function in a new thread, and return its future.
+
+    The caller can then stop waiting. Ray's own timeouts do not work while its head is unreachable.
+    """
     done = Future[T]()
 
     def call() -> None:
@@ -112,18 +122,19 @@ def connected(on: str) -> Iterator[Any]:
 
 
 def hosts_of(ray: Any) -> list[str]:
-    """Return the addresses of the living hosts. A host without CPUs only watches, so it is left out."""
+    """Return the addresses of the living hosts. A host without CPUs is not meant for work, so it is left out."""
     alive = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")]
     return sorted({node["NodeManagerAddress"] for node in alive})
 
 
 def on_host(address: str) -> dict[str, Any]:
     """Return Ray's options for work that must run on one host, even if all its CPUs are taken."""
+    # Each host has 1.0 of the resource `node:ADDRESS`. Asking for a tiny share pins the work to that host.
     return {"num_cpus": 0, "resources": {f"node:{address}": 0.001}}
 
 
 def last_line(error: BaseException) -> str:
-    """Return the gist of one of Ray's errors, which can have whole tracebacks."""
+    """Return the last line of text in an error, cut to 300 characters. Ray's errors can contain whole tracebacks."""
     lines = [line.strip() for line in str(error).splitlines() if any(map(str.isalpha, line))]
     line = lines[-1] if lines else type(error).__name__
     return line[:300].rstrip(".")
@@ -138,7 +149,7 @@ class RayPool:
     """
 
     def __init__(self, ray: Any, jobs: int | None = None) -> None:
-        """At most `jobs` tasks run at a time; None: all CPUs of Ray. Raises `CommandError`."""
+        """Callers submit at most `jobs` tasks at a time; None: two per CPU of Ray. Raises `CommandError`."""
         self.cpus = cpus = int(ray.cluster_resources().get("CPU", 0))
         if not cpus:
             raise UnfitEnvironmentError(
@@ -148,6 +159,7 @@ class RayPool:
         self._call = ray.remote(max_retries=RETRIES)(call_checked)
         self._ray = ray
         self._unfinished: dict[Future[Any], tuple[Any, ...]] = {}
+        """By the caller's future: the function and its arguments, so that they can be submitted again."""
         self._closing = threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="hosts", daemon=True)
         self._watcher.start()
@@ -164,7 +176,7 @@ class RayPool:
         return result
 
     def close(self) -> None:
-        """Submit nothing again. Call it before Ray's `shutdown`, after which a task would start a new Ray."""
+        """Stop resubmitting tasks. Call it before `ray.shutdown`, because a task after that would start a new Ray."""
         self._closing.set()
         self._unfinished.clear()
         self._watcher.join(CONNECT_S)
@@ -191,7 +203,7 @@ class RayPool:
 
     def _watch(self) -> None:
         """Submit all unfinished tasks again whenever Ray loses a host. Runs in its own thread."""
-        known: dict[str, str] = {}
+        known: dict[str, str] = {}  # the hosts at the last check: address by Ray's node id
         while not self._closing.is_set():
             with contextlib.suppress(Exception):  # Ray is lost; the tasks report that
                 nodes = [node for node in self._ray.nodes() if node["Alive"]]
@@ -209,7 +221,7 @@ class RayPool:
 
 @contextlib.contextmanager
 def pool_on(on: str, jobs: int | None = None) -> Iterator[RayPool | None]:
-    """Give the pool for `--on`; None if that is empty. Its tasks end with the block."""
+    """Yield a pool on the Ray cluster `on`, or None if `on` is empty. Its tasks end with the block."""
     if not on:
         yield None
         return
@@ -218,6 +230,6 @@ def pool_on(on: str, jobs: int | None = None) -> Iterator[RayPool | None]:
 
 
 def call_checked[T](digest: str, function: Callable[..., T], *arguments: Any) -> T:
-    """Run a function on a host, if that has the caller's code. Every task goes through this."""
+    """On a host: check that its code has the caller's `digest`, then run the function. Every task does this."""
     require_code(digest)
     return function(*arguments)

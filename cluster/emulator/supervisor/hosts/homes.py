@@ -1,7 +1,10 @@
 """The supervisor's side of nodes that run on the hosts of Ray.
 
+A node's *keeper* is the Ray actor that runs its process on the host. Its *home* is the supervisor's handle on that
+process (`RemoteHome`). An *order* is a command for the keeper, such as to start or to signal the node.
+
 Theory of operation. The supervisor stays on the user's machine, and must never block. So each node has a
-thread here. It takes orders from a queue, calls the node's keeper (`cluster.emulator.supervisor.hosts.keeper`), and stores the
+thread here. It takes orders from a queue, calls the node's keeper (`hosts.keeper`), and stores the
 report. The supervisor reads only what is stored. Writes and statuses do not pass through Ray.
 
 A silent keeper says nothing about its node, which may still serve a majority. So the thread waits, and orders
@@ -96,12 +99,13 @@ class Hosts:
     """The hosts of one cluster. `home`, `returned` and `close` are for the supervisor's main thread."""
 
     def __init__(self, spec: ClusterSpec, run_dir: Path) -> None:
-        """Connect to Ray. Raises `CommandError`, OSError."""
+        """Connect to Ray, read which host has which node, and watch the hosts. Raises `CommandError`, OSError."""
         self.ray = connect(spec.on)
         self.run_dir = run_dir
         self._spec = spec
         self._placement = Placement.read(spec.data_dir)
         for node in spec.node_ids:
+            # A node with a local directory has run before, so its host must be known.
             if node not in self._placement.hosts and spec.node_dir(node).exists():
                 raise UnfitEnvironmentError(
                     f"{spec.data_dir / HOSTS_FILE} does not say on which host n{node} has run;"
@@ -109,10 +113,12 @@ class Hosts:
                     " would start without its data",
                 )
         self._lock = threading.Lock()
+        """Guards `_placement`, which the threads of the homes change too."""
         self.rules: Sequence[Rule] = ()
-        """Those of the standing faults. The main thread replaces them, and never changes them."""
+        """The rules of the active faults. The main thread replaces the sequence, and never changes it in place."""
         self._homes: dict[int, RemoteHome] = {}
         self._alive = hosts_of(self.ray)
+        """The addresses of the living hosts."""
         if not self._alive:
             raise UnfitEnvironmentError(
                 "Ray has no host with CPUs; add one: ray start --address HEAD:6379"
@@ -122,7 +128,7 @@ class Hosts:
         threading.Thread(target=self._watch, name="hosts", daemon=True).start()
 
     def home(self, spec: ClusterSpec, node: int) -> RemoteHome:
-        """Return the process backend of a node, and publish the nodes' addresses. A new node gets a host."""
+        """Create the process backend of a node, and publish all addresses. A new node goes to the emptiest host."""
         with self._lock:
             placed = self._placement.hosts
             if node not in placed:
@@ -135,6 +141,7 @@ class Hosts:
             self.addresses.write(self.run_dir)
         except OSError as error:  # this must not end the other nodes
             say(f"nobody can reach n{node}: {error}")
+        # Forget the nodes that have left the cluster.
         self._homes = {member: home for member, home in self._homes.items() if member in hosts}
         self._homes[node] = RemoteHome(self, spec.node_config(node, self.run_dir), hosts[node])
         return self._homes[node]
@@ -152,24 +159,28 @@ class Hosts:
         return healthy or self._alive
 
     def returned(self) -> list[int]:
-        """Return the nodes that were lost with their host, and can start again. SIGCHLD announces them."""
+        """Return the nodes whose lost host is back, and which the supervisor should start. Call it after SIGCHLD."""
         return [node for node, home in self._homes.items() if home.is_back and not home.has_process]
 
     def set_rules(self, rules: Sequence[Rule]) -> None:
-        """Replace the rules of the standing faults. The threads of the homes send them to the hosts."""
+        """Replace the rules of the active faults. The threads of the homes send them to the hosts."""
         self.rules = rules
 
     def require(self, host: str) -> None:
-        """Raise ConnectionError unless Ray has this host."""
+        """Raise ConnectionError unless Ray listed this host as alive at the last check."""
         if host not in self._alive:
             raise ConnectionError("Ray does not have this host")
 
     def open_keeper(self, config: NodeConfig, host: str) -> Any:
-        """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
+        """Start a keeper for a node on its host, and return the actor. Raises Ray's errors, OSError.
+
+        The threads of the homes call it. It also records in `hosts.json` that the node has data on that host.
+        """
         self.require(host)
         has_run = config.node in self._placement.have_run
 
         def create_keeper() -> Any:
+            # With -1, Ray retries a call without limit. `Keeper.step` recognizes a repeated call.
             actor_class = self.ray.remote(Keeper).options(max_task_retries=-1, **on_host(host))
             actor = actor_class.remote()
             self.ray.get(actor.check_code.remote(code_digest()), timeout=KEEPERS_S)
@@ -180,7 +191,7 @@ class Hosts:
         try:
             keeper = create_keeper()
         except self.ray.exceptions.RayActorError:
-            # After a quick restart of a host, Ray may first try its dead raylet.
+            # After a quick restart of a host, Ray may first try the dead raylet (its daemon there). So try once more.
             if host not in hosts_of(self.ray):
                 raise
             keeper = create_keeper()
@@ -193,7 +204,7 @@ class Hosts:
         return keeper
 
     def close(self) -> None:
-        """End the keepers, and remove the data of a scratch cluster. The nodes must have ended."""
+        """End the keepers, and remove the data of a temporary (scratch) cluster. The nodes must have ended."""
         self._closing.set()
         for home in self._homes.values():
             home.leave()
@@ -214,10 +225,11 @@ class Hosts:
         """Keep the list of living hosts current, so that the main thread need not ask Ray. Runs in its own thread."""
         while not self._closing.wait(WATCH_S):
             with contextlib.suppress(Exception):  # Ray is lost; the keepers' threads report that
+                # If Ray lists no host at all, keep the last list.
                 alive = hosts_of(self.ray) or self._alive
                 joined = set(alive) - set(self._alive)
                 for home in list(self._homes.values()):
-                    # The thread of a node that has left no longer probes its host.
+                    # A node that has left the cluster has no thread that could notice the host's return.
                     if home.host in joined and home.has_left:
                         home.note_host_joined()
                 self._alive = alive
@@ -244,12 +256,17 @@ class RemoteHome:
         self._hosts = hosts
         self._config = config
         self._settings: Mapping[str, Any] = {}
+        """The changes to the configuration that the next `Spawn` order carries."""
         self._config_path = config.run_dir / f"n{config.node}.json"
         self._changed = threading.Condition()
+        """Guards the state that both threads use, and wakes this home's thread."""
         self._orders: list[Order] = []
+        """The orders that the keeper has not confirmed yet."""
         self._usage = UNMEASURED
         self._exit_code: int | None = None
+        """Set from the end of the process until `reap`."""
         self.has_left = False
+        """Whether the node has left the cluster, or the cluster is closing. The thread then ends."""
         self._keeper: Any = None
         self._shared: _SharedFiles | None = None
         """The addresses and rules that the host has."""
@@ -269,16 +286,17 @@ class RemoteHome:
         self.is_lost = False
 
     def configure(self, settings: Mapping[str, Any]) -> None:
-        """See `ProcessBackend`."""
+        """Change fields of the configuration. The keeper gets them with the next start."""
         self._config = replace(self._config, **settings)
         self._settings = settings
 
     def spawn(self) -> None:
-        """See `ProcessBackend`. If the host cannot start it, the process ends at once, with the reason."""
+        """Queue the order to start the node. If the host cannot start it, the node counts as crashed."""
         self._shall_run = True
         self.is_back = False
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
+        # Only mark where this process's output begins. The thread appends what the keeper reports.
         os.close(self.log.open())
         with self._changed:
             self.has_process = True
@@ -286,7 +304,7 @@ class RemoteHome:
             self._order(Spawn(self._settings))
 
     def signal(self, number: signal.Signals) -> None:
-        """See `ProcessBackend`."""
+        """Queue a signal for the node. After SIGTERM or SIGKILL, the node is not restarted when a lost host returns."""
         if number in (signal.SIGTERM, signal.SIGKILL):
             self._shall_run = self.is_back = False
         self._order(SendSignal(number))
@@ -296,12 +314,12 @@ class RemoteHome:
         self._order(SetLimit(kind, soft))
 
     def usage(self) -> Usage | None:
-        """See `ProcessBackend`. None also while the host has not carried out all orders."""
+        """Return the keeper's last measurement; None while orders are pending, because they may make it obsolete."""
         with self._changed:
             return None if self._orders else self._usage
 
     def reap(self) -> int | None:
-        """See `ProcessBackend`."""
+        """Return the exit code that the thread has stored, once; None if there is none."""
         with self._changed:
             code, self._exit_code = self._exit_code, None
             if code is not None:
@@ -310,9 +328,10 @@ class RemoteHome:
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """Have the thread send the rules of faults to the host. Return whether the caller may stop waiting.
+        """Have the thread send the fault rules to the host. Return True when the caller may stop waiting.
 
-        That is also so if the node has no process, or its keeper is missing or silent. The host gets the rules later.
+        That is when the host has the rules, or when waiting is useless: the node has no process, or its keeper is
+        missing or silent. The host then gets the rules later.
         """
         self._hosts.set_rules(rules)
         with self._changed:
@@ -323,7 +342,7 @@ class RemoteHome:
             return is_keeper_away or not self._is_alive
 
     def leave(self) -> None:
-        """See `ProcessBackend`."""
+        """Remove the node's local configuration file, and tell the thread to close the keeper and end."""
         self._config_path.unlink(missing_ok=True)
         self.log.close()
         with self._changed:
@@ -333,6 +352,7 @@ class RemoteHome:
 
     @property
     def _is_alive(self) -> bool:
+        """Whether the node was started, and the thread has not seen its end."""
         return self.has_process and self._exit_code is None
 
     def _order(self, order: Order) -> None:
@@ -343,6 +363,7 @@ class RemoteHome:
                 self._changed.notify()
 
     def _files(self) -> _SharedFiles:
+        """Return the addresses and fault rules that the host should have now."""
         return _SharedFiles(self._hosts.addresses, self._hosts.rules)
 
     # --- the thread ---------------------------------------------------------------------
@@ -377,12 +398,13 @@ class RemoteHome:
         return RETRY_S if self.is_lost else None
 
     def _try_to_return(self) -> None:
-        """Try to open a keeper on the lost host. If the host answers, wake the supervisor, so that it starts the node."""
+        """Try to open a keeper on the lost host. If the host answers, wake the supervisor to start the node."""
         try:
             self._open()
         except Exception as error:  # Ray raises many kinds
             self._drop_keeper()
-            if not self._is_refusal(error):  # the next start reports a refusal to the user
+            # A refusal is an answer too, so the host is back. The next start reports the refusal to the user.
+            if not self._is_refusal(error):
                 return
         with self._changed:
             self.is_lost = False
@@ -393,8 +415,8 @@ class RemoteHome:
         """Open a new keeper, and measure its host's clock. Raises Ray's errors, OSError."""
         host = self.host or ""
         self._keeper = self._await(KEEPERS_S, lambda: self._hosts.open_keeper(self._config, host))
-        self._shared = None
-        self._clocks.clear()  # the host may have booted
+        self._shared = None  # send the addresses and rules again
+        self._clocks.clear()  # a reboot of the host resets its monotonic clock
         for _ in range(5):
             self._call([])  # each call is a sample of the clock
         self.is_lost = False
@@ -432,7 +454,7 @@ class RemoteHome:
         ]
 
     def _call(self, orders: list[Order]) -> Report:
-        """Send orders to the keeper, and return its report. Each call also improves the estimate of the host's clock."""
+        """Send orders to the keeper, and return its report. Each call also samples the host's clock."""
         ray = self._hosts.ray
         keeper = self._keeper
         number = next(self._call_numbers)
@@ -445,18 +467,20 @@ class RemoteHome:
         return report
 
     def _await(self, limit_s: float, call: Callable[[], Any]) -> Any:
-        """Return the result of a call to Ray. Raises Ray's errors, ConnectionError, TimeoutError.
+        """Run a blocking call to Ray, and return its result. Raises Ray's errors, ConnectionError, TimeoutError.
 
-        The limit is only `ANSWER_S` while the supervisor waits for a kill, or for the end of this thread.
+        It waits for `limit_s`, but only for `ANSWER_S` while the supervisor waits for a kill or for this thread's end.
         """
         done = in_thread(call)
         waited_s = 0.0
         try:
             while not wait([done], POLL_S).done:
-                waited_s += POLL_S  # time during which this process was suspended does not count
-                if self._keeper is not None:  # a new keeper is slow also on a healthy host
+                # Count polls and not clock time, so that a suspension of this process does not count.
+                waited_s += POLL_S
+                # Opening a keeper is slow even on a healthy host, so that does not count as silence.
+                if self._keeper is not None:
                     self._silent_s = waited_s
-                self._hosts.require(self.host or "")
+                self._hosts.require(self.host or "")  # raises if Ray has declared the host dead
                 with self._changed:
                     is_urgent = self.has_left or SendSignal(signal.SIGKILL) in self._orders
                 if waited_s > (ANSWER_S if is_urgent else limit_s):
@@ -467,7 +491,8 @@ class RemoteHome:
 
     def _is_refusal(self, error: Exception) -> bool:
         """Tell whether the host has answered with an error that waiting does not fix."""
-        # This error means that an old process of the node still runs. After a loss, Ray is about to end it.
+        # BlockingIOError means that an old process of the node still runs. If the host was lost, Ray ends that process
+        # soon, so waiting helps.
         if isinstance(error, BlockingIOError):
             return not self.is_lost
         return isinstance(error, OSError) and not isinstance(error, ConnectionError | TimeoutError)
@@ -500,7 +525,7 @@ class RemoteHome:
                 within(1, lambda: self._hosts.ray.kill(keeper))
 
     def _end(self, code: int) -> None:
-        """Store the node's exit code for `reap`, and wake the supervisor. The caller holds the lock."""
+        """Store the node's exit code for `reap`, and wake the supervisor. The caller holds `_changed`."""
         self._orders.clear()
         self._exit_code = code
         _wake_supervisor()
@@ -512,4 +537,5 @@ class RemoteHome:
 
 
 def _wake_supervisor() -> None:
-    os.kill(os.getpid(), signal.SIGCHLD)  # as the end of a child does
+    """Send this process SIGCHLD, so that the main loop checks its nodes as if a local child had ended."""
+    os.kill(os.getpid(), signal.SIGCHLD)

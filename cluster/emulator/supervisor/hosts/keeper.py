@@ -1,9 +1,9 @@
-"""The side of a host: the actor that keeps one node, and the tasks that look at its files.
+"""The code that runs on a host: the *keeper*, a Ray actor that runs one node, and the task that removes the data.
 
     STATE/raftdeck/hosted/CLUSTER_ID/nI    the node's data; STATE is the raylet's XDG_STATE_HOME
 
-The keeper is the parent of the node's process. So the node dies with it, and the keeper dies with its raylet
-or with the supervisor. The data stays.
+The keeper is the parent of the node's process. So the node dies with it, and the keeper dies with the raylet
+(Ray's daemon on the host) or with the supervisor. The data stays.
 """
 
 import contextlib
@@ -78,6 +78,7 @@ class Report(NamedTuple):
 
 def hosted_dir(cluster_id: str) -> Path:
     """Return the directory of a cluster's nodes on this host."""
+    # Any cluster name will do: only the directory STATE/raftdeck above it is needed.
     clusters_dir = default_data_dir("any").parent
     return clusters_dir.parent / "hosted" / cluster_id
 
@@ -92,7 +93,7 @@ class Keeper:
     def open(self, config: NodeConfig, owner: str, *, has_run: bool) -> None:
         """Prepare the directories of a node. `owner` names the supervisor's data directory (`owner_of`).
 
-        Raises OSError, also if the node runs already, or if it `has_run` before and its data is gone.
+        Raises OSError, also if the node is running already, or if its data is gone although `has_run` is true.
         """
         data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
         self._data_dir = data_dir
@@ -119,15 +120,16 @@ class Keeper:
         self._home = LocalBackend(config, "node", (), self._starter)
         self._last_call = 0
         self._last_report: Report | None = None
+        # The offset in the node's log up to which output was reported. Output from before this keeper is skipped.
         self._reported_bytes = 0
         with contextlib.suppress(FileNotFoundError):  # it is the first start
             self._reported_bytes = self._home.log.path.stat().st_size
 
     def step(self, orders: Sequence[Order], number: int = 0) -> Report:
-        """Carry out orders, and report. Raises OSError.
+        """Carry out the orders, and report the state of the node's process. Raises OSError.
 
-        Ray repeats a call whose connection broke. So calls are numbered from 1, and a repeated one only
-        gets its report again.
+        Ray repeats a call whose connection broke. So `number` counts the calls from 1, and a repeated call only gets
+        the last report again. A call with the number 0 is always carried out.
         """
         if self._last_report is not None and 0 < number <= self._last_call:
             return self._last_report
@@ -174,7 +176,7 @@ class Keeper:
             )
 
     def _new_output(self) -> bytes:
-        """Return what the node has written to its log since the last report; of a flood, only the end."""
+        """Return what the node has written to its log since the last report, at most `OUTPUT_BYTES_MAX` bytes."""
         log = self._home.log
         try:
             with log.path.open("rb") as file:
@@ -191,19 +193,21 @@ class Keeper:
 
 
 def remove_data(cluster_id: str, owner: str) -> int | None:
-    """Remove all nodes of a cluster from this host. Return the freed bytes. Raises OSError.
+    """Remove the data of all nodes of a cluster from this host, and return the freed bytes. Raises OSError.
 
-    None: they stay, because one runs, or because `owner` is only a copy of their data directory.
+    Return None and remove nothing if a node is running, or if the data belongs to another data directory than `owner`.
     """
     directory = hosted_dir(cluster_id)
     is_foreign = _owner_of(directory) not in (None, owner)
     if is_foreign or any(map(FileLock.is_held, directory.glob("n*/wal/LOCK"))):
         return None
+    # `st_blocks` counts units of 512 bytes.
     freed = sum(path.lstat().st_blocks * 512 for path in directory.rglob("*"))
     with contextlib.suppress(FileNotFoundError):  # no node was ever here
         shutil.rmtree(directory)
     for run_dir in run_root().glob(f"hosted.{cluster_id[:8]}.n*"):
-        shutil.rmtree(run_dir, ignore_errors=True)  # a keeper that was killed has left the key here
+        # A keeper that was killed leaves its run directory behind, with the cluster's secret key.
+        shutil.rmtree(run_dir, ignore_errors=True)
     return freed
 
 

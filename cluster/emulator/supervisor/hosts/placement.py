@@ -28,7 +28,10 @@ TASK_S: Final = 60.0
 
 
 class Placement(msgspec.Struct):
-    """The content of `hosts.json`. `have_run` are the nodes that have a directory on their host. Nodes that left stay listed."""
+    """The content of `hosts.json`. Nodes that have left the cluster stay listed.
+
+    `hosts` maps each node to the address of its host. `have_run` are the nodes that have a directory there.
+    """
 
     hosts: dict[int, str] = {}
     have_run: set[int] = set()
@@ -48,18 +51,18 @@ class Placement(msgspec.Struct):
         write_atomically(data_dir / HOSTS_FILE, msgspec.json.encode(self).decode() + "\n")
 
     def emptiest(self, hosts: Collection[str], staying: Collection[int]) -> str:
-        """Return the host for a new node: the one with the fewest of the `staying` nodes."""
+        """Return the host for a new node: the one with the fewest `staying` nodes, which remain in the cluster."""
         counts = Counter(self.hosts.get(node) for node in staying)
         return min(sorted(hosts), key=counts.__getitem__)
 
 
 def owner_of(spec: ClusterSpec) -> str:
-    """Return what tells a data directory from its copies, also from those on other machines."""
+    """Return `HOSTNAME:PATH` of the data directory. The hosts store it, so that a copy cannot remove their data."""
     return f"{socket.gethostname()}:{spec.data_dir.resolve()}"
 
 
 def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
-    """Remove the data of a stopped cluster. Return the freed bytes, and the hosts on which it stays."""
+    """Remove a stopped cluster's data from its hosts. Return the freed bytes, and the hosts that still have data."""
     used = set(Placement.read(spec.data_dir).hosts.values())
     if not used:
         return 0, []
@@ -67,6 +70,7 @@ def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
         alive = sorted(used.intersection(hosts_of(ray)))
         calls = [(host, (spec.cluster_id, owner_of(spec))) for host in alive]
         freed = zip(alive, on_hosts(ray, keeper.remove_data, calls), strict=True)
+    # A size of None means that the host has kept the data.
     removed = {host: size for host, size in freed if size is not None}
     return sum(removed.values()), sorted(used - removed.keys())
 
@@ -74,7 +78,7 @@ def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
 def on_hosts(
     ray: Any, function: Callable[..., Any], calls: list[tuple[str, tuple[Any, ...]]]
 ) -> list[Any]:
-    """Run a function on hosts, each time with its arguments. Raises `CommandError`."""
+    """Run `function` once for each (host, arguments) in `calls`, and return the results. Raises `CommandError`."""
     try:
         task, digest = ray.remote(call_checked), code_digest()
         tasks = [

@@ -1,6 +1,9 @@
-"""The faults of leases, history, groups, transactions and partitions.
+"""The faults of etcd's leases and history, and of Kafka's consumer groups, transactions and partitions.
 
 These belong to the whole cluster, so the supervisor acts on them itself, as a client.
+
+`fault.given` holds the user's options. `fault.struck(n)` counts that the fault has taken effect n times, and
+`fault.hold()` answers the user's request and waits until the fault is over. A *gateway* serves one API for one node.
 """
 
 import random
@@ -23,11 +26,14 @@ if TYPE_CHECKING:
     from node.dlog.status import PartitionSnapshot
 
 _NOTES_MAX: Final = 4
-"""A proof names so many of the partitions that have moved."""
+"""The notes of a fault name at most this many partitions."""
 
 
 def compact(faults: Faults, fault: Running) -> Operation[None]:
-    """The watches get nothing from now on. Compact what they miss, and then tell the gateways the revision."""
+    """Run `client compact`: compact the revisions that the watches have missed, and tell the gateways the revision.
+
+    The fault's rule already keeps all events from the watches. With `--for`, they miss events for that long first.
+    """
     if "for_ms" in fault.given:
         yield from fault.hold()
     revision = yield from compact_now(faults, fault)
@@ -42,6 +48,7 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
     def write_and_compact(store: Store) -> int:
         from node.kv import model
 
+        # Make new revisions, because a compaction cancels only a watch that has missed one.
         store.do(model.Put(MARKER_KEY))
         revision = store.do(model.Delete(MARKER_KEY)).revision
         try:
@@ -57,14 +64,18 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
 
 
 def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
-    """Revoke leases, which is what etcd's leader does when they expire."""
+    """Revoke leases, as etcd's leader does when they expire.
+
+    `--key` selects the leases of the keys with that prefix. `--lease N` selects only the Nth, oldest key first.
+    """
     key = str(fault.given.get("key", "")).encode()
-    place = fault.option("lease")
+    position = fault.option("lease")
 
     def expire(store: Store) -> int:
         from node.kv import model, reserved
 
-        leases = _leases_of_keys(store, key) if key or place else []
+        leases = _leases_of_keys(store, key) if key or position else []
+        # Without a prefix, add all other leases after those, and leave out raftdeck's own.
         if not key:
             listed = store.do(model.ReadSummary(leases=True, by_expiry=True)).leases
             leases = [
@@ -72,8 +83,8 @@ def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
                 for lease_id in dict.fromkeys([*leases, *listed])
                 if lease_id not in reserved.LEASE_IDS
             ]
-        if place:
-            leases = leases[place - 1 : place]
+        if position:
+            leases = leases[position - 1 : position]
         expired = 0
         for lease in leases:
             try:
@@ -88,7 +99,10 @@ def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _leases_of_keys(store: Store, prefix: bytes) -> list[int]:
-    """Return them by the age of their keys. Unlike their ids and deadlines, that order is the same in each run."""
+    """Return the ids of the leases of the keys with this prefix, oldest key first.
+
+    Unlike an order by id or by deadline, this order is the same in each run.
+    """
     from cluster.client.store import with_prefix
     from node.kv import model
 
@@ -98,7 +112,10 @@ def _leases_of_keys(store: Store, prefix: bytes) -> list[int]:
 
 
 def rebalance(faults: Faults, fault: Running) -> Operation[None]:
-    """End the generations of groups. The verb does not wait for the members, which its caller may have to poll."""
+    """Force a rebalance of the consumer group `--group`, or of all groups.
+
+    Do not wait for the members to rejoin, because the caller may be the one that has to poll them.
+    """
 
     def force(admin: Admin) -> int:
         run = admin.session.run
@@ -110,7 +127,7 @@ def rebalance(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def expire_transactions(faults: Faults, fault: Running) -> Operation[None]:
-    """Do now what a coordinator does after `transaction.timeout.ms`."""
+    """Abort the open transaction `--id`, or all, as a coordinator does after `transaction.timeout.ms`."""
     name = str(fault.given["id"]) if "id" in fault.given else None
 
     def expire(admin: Admin) -> int:
@@ -120,30 +137,33 @@ def expire_transactions(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def move_leaders(faults: Faults, fault: Running) -> Operation[None]:
-    """Give the partitions other leaders until the fault ends. Only a replica that is in sync can lead."""
+    """Move the partitions that the fault's nodes lead to other in-sync replicas, until the fault ends."""
     operations = faults.operations
-    draws = random.Random(fault.seed)
-    moves = dict[int, int]()
-    rows = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
+    rng = random.Random(fault.seed)
+    moves = dict[int, int]()  # the new leader by partition id
+    partitions = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
     sessions = (yield from operations.fresh_frame()).brokers
-    assert sessions is not None  # `_rule` has found Kafka's gateways
-    for row in rows:
-        leader, _, in_sync = sessions.roles(row.id, row.replicas)
+    assert sessions is not None  # `client_faults._rule` has checked that the cluster serves Kafka
+    for partition in partitions:
+        leader, _, in_sync = sessions.roles(partition.id, partition.replicas)
         others = [node for node in in_sync if node != leader and node not in sessions.silent]
         if leader in fault.nodes:
             text = "no other replica is in sync"
             if others:
-                moves[row.id] = min(others, key=lambda node: (node in fault.nodes, draws.random()))
-                text = f"from n{leader} to n{moves[row.id]}"
+                # Choose at random, but prefer a node that the fault does not name.
+                moves[partition.id] = min(
+                    others, key=lambda node: (node in fault.nodes, rng.random())
+                )
+                text = f"from n{leader} to n{moves[partition.id]}"
             if len(fault.notes) < _NOTES_MAX:
-                fault.notes.append(f"{row.log}/{row.number}: {text}")
+                fault.notes.append(f"{partition.log}/{partition.number}: {text}")
 
     operations.observer.controller.moved[fault.number] = moves
     try:
         yield from _publish_roles(operations)
         fault.struck(len(moves))
         if moves:
-            fault.last_from(time.monotonic_ns())
+            fault.last_from(time.monotonic_ns())  # `--for` counts from now
             yield from fault.hold()
     finally:
         del operations.observer.controller.moved[fault.number]
@@ -151,17 +171,17 @@ def move_leaders(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def move_coordinators(faults: Faults, fault: Running) -> Operation[None]:
-    """Let the other brokers coordinate all groups and transactional ids until the fault ends."""
+    """Until the fault ends, let only brokers outside the fault's nodes coordinate groups and transactions."""
     operations = faults.operations
-    able = set((yield from operations.fresh_frame()).able_brokers())
-    if able <= set(fault.nodes):
+    candidates = set((yield from operations.fresh_frame()).able_brokers())
+    if candidates <= set(fault.nodes):
         fault.notes.append("no other broker can coordinate")
         return
     operations.observer.controller.relieved[fault.number] = fault.nodes
     try:
         yield from _publish_roles(operations)
-        fault.struck(len(able.intersection(fault.nodes)))
-        fault.last_from(time.monotonic_ns())
+        fault.struck(len(candidates.intersection(fault.nodes)))
+        fault.last_from(time.monotonic_ns())  # `--for` counts from now
         yield from fault.hold()
     finally:
         del operations.observer.controller.relieved[fault.number]
@@ -169,12 +189,13 @@ def move_coordinators(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _publish_roles(operations: Operations) -> Operation[None]:
+    """Send the gateways the current partition leaders and coordinators, and wait until they confirm."""
     operations.gateways.see((yield from operations.fresh_frame()))
     yield from operations.gateways.settle()
 
 
 def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:
-    """Return the partitions that the options select."""
+    """Return the current state of the partitions that `--topic` and `--partition` select; by default, of all."""
     topic = fault.given.get("topic")
     number = fault.given.get("partition")
     if topic is not None:
@@ -185,7 +206,7 @@ def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:
 
 
 def _as_client(faults: Faults, fault: Running, work: Callable[[Store], int]) -> Operation:
-    """Return the result of `work` on the map."""
+    """Run `work` in a thread with a key-value client that may change raftdeck's own keys. Return its result."""
     from cluster.client.api import Client, timeout_for
     from cluster.client.store import Store
 
@@ -199,7 +220,7 @@ def _as_client(faults: Faults, fault: Running, work: Callable[[Store], int]) -> 
 
 
 def _as_admin(faults: Faults, fault: Running, work: Callable[[Admin], object]) -> Operation:
-    """Return the result of `work` on the logs."""
+    """Run `work` in a thread with an admin client of the logs behind Kafka's topics. Return its result."""
     from cluster.client.dlog.admin import Admin
 
     endpoints = faults.endpoints()
@@ -212,7 +233,10 @@ def _as_admin(faults: Faults, fault: Running, work: Callable[[Admin], object]) -
 
 
 def _in_thread(fault: Running, work: Callable[[], object]) -> Operation:
-    """Return the result of `work`, which may block."""
+    """Run the blocking `work` in a thread, and yield until it ends, so that the supervisor's loop goes on.
+
+    Return its result. A client's error becomes a `CommandError` that names the fault.
+    """
     from cluster.client.dlog.errors import LogError
     from cluster.client.types import ClientError
     from node.kv.model import RefusedError

@@ -1,4 +1,9 @@
-"""The procedures of the verbs that drive a cluster by hand: deliver, drop or copy held messages, time out, and step."""
+"""The verbs that drive a cluster by hand: deliver, drop or copy held messages, time out, and step.
+
+During `net hold`, a node *holds* its outgoing messages and its Raft timers. The supervisor acts on them through the
+node's admin verb `hand` (`node.process.single_step`). A follower's *promise* is not to campaign while its leader's read
+lease may last; it runs out in real time. `fault.struck(n)` counts that the verb has taken effect n times.
+"""
 
 import time
 from collections import Counter
@@ -35,12 +40,12 @@ class Held(NamedTuple):
     reachable: bool
 
     def text(self, names: NodeNames) -> str:
-        """Return its ends and its kind."""
+        """Return the sender, the receiver and the kind of the message, for the user."""
         return f"{names(self.sender)} → {names(self.label.to)} {self.label.kind}"
 
 
 def matching(held: Sequence[Held], senders: Sequence[int], given: Options) -> list[Held]:
-    """Return the messages that the options of a verb describe, oldest first."""
+    """Return the messages of `senders` that match the options in `given` (receiver, kind, id), oldest first."""
     receivers = nodes_in(str(given["to"])) if "to" in given else None
     kinds = message_kinds(given)
     found = [
@@ -57,9 +62,12 @@ def matching(held: Sequence[Held], senders: Sequence[int], given: Options) -> li
 
 
 def pass_on(faults: Faults, fault: Running) -> Operation[None]:
-    """Deliver, drop or copy messages. Nothing happens unless enough of them match."""
+    """Deliver, drop or copy the oldest `--count` matching messages; with 0, all of them.
+
+    Wait up to `MATCH_S` for enough messages to match. If too few do, raise an error and touch none.
+    """
     word = fault.verb.word
-    wanted = fault.option("how_many")
+    count = fault.option("how_many")
     if "message_id" in fault.given and len(fault.nodes) > 1:
         raise UsageError(f"net {word}: --id needs one sender; the message n1.17 is: n1 --id 17")
     if not any(active.action == HOLD for active in faults.standing()):
@@ -68,80 +76,97 @@ def pass_on(faults: Faults, fault: Running) -> Operation[None]:
     while True:
         held = yield from _held(faults)
         found = matching(held, fault.nodes, fault.given)
-        able = [message for message in found if message.reachable or word != "deliver"]
-        if len(able) >= max(1, wanted):
+        # Only a delivery needs a receiver that can be reached.
+        eligible = [message for message in found if message.reachable or word != "deliver"]
+        if len(eligible) >= max(1, count):
             break
         if time.monotonic() > deadline:
-            raise OperationFailedError(_no_match(fault, found, able, held))
+            raise OperationFailedError(_no_match(fault, found, eligible, held))
         yield from fault.pause(_POLL_S)
-    chosen = able[: wanted or None]
+    chosen = eligible[: count or None]
     for sender in dict.fromkeys(message.sender for message in chosen):
-        own = [message for message in chosen if message.sender == sender]
-        args = {"verb": word, "numbers": [message.label.number for message in own]}
+        of_sender = [message for message in chosen if message.sender == sender]
+        args = {"verb": word, "numbers": [message.label.number for message in of_sender]}
         refusals = yield from faults.operations.asked(sender, "hand", args)
+        # For each message, the node answers why it refused, or "" on success.
         fault.struck(refusals.count(""))
-        for message, refusal in zip(own, refusals, strict=True):
+        for message, refusal in zip(of_sender, refusals, strict=True):
             if refusal:
                 raise OperationFailedError(f"net {word}: {message.text(fault.names)}: {refusal}")
     fault.notes.append(f"{_DONE[word]} {_listed(chosen, fault.names)}")
-    if not wanted and len(found) > len(able):
-        fault.notes.append(f"{len(found) - len(able)} stay held, because their receivers are down")
+    if not count and len(found) > len(eligible):
+        fault.notes.append(
+            f"{len(found) - len(eligible)} stay held, because their receivers are down"
+        )
 
 
 def time_out(faults: Faults, fault: Running) -> Operation[None]:
-    """Let the timers of nodes expire. A node first keeps a promise that a lease may rely on."""
+    """Expire each node's timer now: a leader sends a heartbeat, and another voter starts an election.
+
+    A node that has promised not to campaign yet is asked again until its promise has run out.
+    """
     spec = faults.operations.spec
     deadline = time.monotonic() + spec.timers.election_ms_min / 1000 + MATCH_S
     for node in fault.nodes:
-        while (done := (yield from _ask(faults, node, "timeout"))) == "promised":
+        while (outcome := (yield from _ask(faults, node, "timeout"))) == "promised":
             if time.monotonic() > deadline:
                 raise OperationFailedError(
                     f"{fault.names(node)} must not campaign while its leader renews a read lease;"
                     " first: raftdeck net hold all"
                 )
             yield from fault.pause(_POLL_S)
-        if done == "no voter":
+        if outcome == "no voter":
             raise OperationFailedError(f"{fault.names(node)} is not a voter, so it cannot campaign")
         fault.struck()
-        text = f"{fault.names(node)} {_DEEDS[done]}"
+        text = f"{fault.names(node)} {_DEEDS[outcome]}"
         fault.notes.append(text)
         faults.operations.events.add("fault", f"timeout: {text}", cause="user", node=node)
 
 
 def step(faults: Faults, fault: Running) -> Operation[None]:
-    """Deliver all held messages of the nodes. If there is none, let their timers run until the first expires."""
+    """Deliver all held messages of the nodes. If there are none, advance their timers until the first expires."""
     if not any(active.action == HOLD for active in faults.standing()):
         raise OperationFailedError("net step: nothing is held; first: raftdeck net hold all")
     found = matching((yield from _held(faults)), fault.nodes, {})
     for sender in dict.fromkeys(message.sender for message in found):
         numbers = [message.label.number for message in found if message.sender == sender]
         args = {"verb": "deliver", "numbers": numbers}
+        # The node answers "" for each message that it has delivered.
         fault.struck((yield from faults.operations.asked(sender, "hand", args)).count(""))
     if found:
         fault.notes.append(f"passed on {_listed(found, fault.names)}")
     else:
         yield from _run_timers(faults, fault)
+    # Give the receivers time to reply, so that the next step delivers the replies and does not expire a timer.
     yield from fault.pause(_REPLY_S)
 
 
 def _run_timers(faults: Faults, fault: Running) -> Operation[None]:
-    """Move all held timers on by the same time, until one has an effect. A promise can delay that."""
+    """Advance the held timers of all the nodes to the earliest expiry, and repeat until some node acts.
+
+    A follower that has promised not to campaign does nothing yet, so this may take an election timeout of real time.
+    """
     deadline = time.monotonic() + faults.operations.spec.timers.election_ms_min / 1000 + MATCH_S
     while time.monotonic() < deadline:
-        left = yield from together([_ask(faults, node, "timer") for node in fault.nodes])
-        held = {node: ns for node, ns in zip(fault.nodes, left, strict=True) if ns is not None}
-        if not held:
+        # A node answers None if its timers are not held.
+        ns_left = yield from together([_ask(faults, node, "timer") for node in fault.nodes])
+        ns_left_by_node = {
+            node: ns for node, ns in zip(fault.nodes, ns_left, strict=True) if ns is not None
+        }
+        if not ns_left_by_node:
             raise OperationFailedError(f"{fault.line}: none of these nodes is held")
-        args = {"verb": "advance", "ns": min(held.values())}
-        done = yield from together([faults.operations.asked(node, "hand", args) for node in held])
-        deeds = [
-            f"{fault.names(node)} {_DEEDS[deed]}"
-            for node, deed in zip(held, done, strict=True)
-            if deed
+        args = {"verb": "advance", "ns": min(ns_left_by_node.values())}
+        outcomes = yield from together(
+            [faults.operations.asked(node, "hand", args) for node in ns_left_by_node]
+        )
+        notes = [
+            f"{fault.names(node)} {_DEEDS[outcome]}"
+            for node, outcome in zip(ns_left_by_node, outcomes, strict=True)
+            if outcome
         ]
-        if deeds:
-            fault.struck(len(deeds))
-            fault.notes += deeds
+        if notes:
+            fault.struck(len(notes))
+            fault.notes += notes
             return
         yield from fault.pause(_POLL_S)
     raise OperationFailedError(f"{fault.line}: no message is held, and none of them may campaign")
@@ -152,10 +177,11 @@ def _ask(faults: Faults, node: int, verb: str) -> Operation:
 
 
 def _held(faults: Faults) -> Operation:
-    """Return the held messages of all nodes that answer."""
+    """Return the held messages of all running nodes that have reported a status, sorted by sender."""
 
     def of(node: int) -> Operation:
         rows = yield from _ask(faults, node, "list")
+        # A row has the fields of a `Label`, and then whether the receiver can be reached.
         return [Held(node, Label(*row[:-1]), row[-1]) for row in rows]
 
     processes = faults.operations.processes
@@ -167,6 +193,10 @@ def _held(faults: Faults) -> Operation:
 
 
 def _no_match(fault: Running, found: list[Held], able: list[Held], held: list[Held]) -> str:
+    """Return the error text for too few matching messages.
+
+    Of all `held` messages, `found` match the options, and `able` are those of `found` that the verb can act on.
+    """
     line = fault.line
     if down := sorted({message.label.to for message in found if message not in able}):
         return f"{line}: {fault.names.join(down)} cannot be reached; start it, or drop the message"
@@ -175,6 +205,7 @@ def _no_match(fault: Running, found: list[Held], able: list[Held], held: list[He
 
 
 def _listed(messages: Sequence[Held], names: NodeNames) -> str:
+    """Describe the messages in one line. Equal descriptions are counted, and at most `_LISTED_MAX` are shown."""
     counts = Counter(message.text(names) for message in messages)
     texts = [text + (f" ({count})" if count > 1 else "") for text, count in counts.items()]
     more = [f"and {len(texts) - _LISTED_MAX} more"] if texts[_LISTED_MAX:] else []

@@ -1,6 +1,9 @@
 """Runs the faults between clients and gateways. The gateways apply their rules: `cluster.external.proxy.faults`.
 
 Some verbs need more than a rule. Their steps are in `api_faults` and `held_requests`.
+
+A *gateway* serves etcd's or Kafka's API for one node. A *rule* tells the gateways what a fault does to which requests.
+A *tally* is a counter in a file, which all gateways share.
 """
 
 from typing import Final
@@ -17,15 +20,16 @@ _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
 
 
 def at_the_gateways(faults: Faults, fault: Running) -> Operation[None]:
-    """Run any fault of the group `client`."""
+    """Run a fault of the group `client`: create its tallies, apply its rule until it ends, and clean up."""
     rule = _rule(faults, fault)
     tally = Tally(faults.run_dir, fault.number, rule.times)
-    files = (
+    # These count the affected requests, those skipped before `--nth`, and the others beside a held request.
+    counters = (
         tally,
         Tally.of_skipped(faults.run_dir, rule),
         Tally.of_others(faults.run_dir, rule.fault),
     )
-    for counter in files:
+    for counter in counters:
         counter.create()
     fault.tally = tally
     fault.client_rule = rule
@@ -34,19 +38,19 @@ def at_the_gateways(faults: Faults, fault: Running) -> Operation[None]:
     finally:
         fault.read_tally()
         fault.tally = None
-        for counter in files:
+        for counter in counters:
             counter.remove()
 
 
 def _rule(faults: Faults, fault: Running) -> ClientRule:
-    """Return what the gateways must do. Raises `UsageError` if the cluster lacks the API."""
+    """Turn the fault's options into the gateways' rule. Raises `UsageError` if the cluster lacks the API."""
     given = fault.given
     verb = fault.verb
     served = faults.operations.spec.apis
     requests = str(given.get("requests", ""))
     wanted = apis_for(given, verb.api)
-    api = wanted[0] if len(wanted) == 1 else ""
-    if not faults.operations.spec.kind.needs_ports:
+    api = wanted[0] if len(wanted) == 1 else ""  # empty: all APIs
+    if not faults.operations.spec.kind.needs_ports:  # the nodes serve clients without gateways
         if api and api not in served:
             raise UsageError(f"{verb.command}: this server has no {api} ports; leave out --api")
     elif not any(name in served for name in wanted):
@@ -57,19 +61,23 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
             f"{verb.command}: this cluster has no {' or '.join(wanted)} gateways; start it with:"
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
         )
+    # `client before` injects another fault, its event, which must be of the same API.
     if "event" in given and (event := held_requests.event_of(fault)).api not in ("", api):
         raise UsageError(f"{verb.command}: {event.word} is a fault of {event.api}, not of {api}")
+    # The default is the API's first error. For Kafka, the error must also be possible for these requests.
     error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""
     if error and api == "kafka":
         error = fitting_error(requests, given.get("error"))
     return ClientRule(
         fault=fault.number,
+        # That error tells the client that the batch is in the log, so the request must be applied first.
         effect="fail-after" if (verb.word, error) == ("fail", _AFTER_APPEND) else verb.word,
         nodes=fault.nodes,
         api=api,
         requests=tuple(filter(None, requests.split(","))),
         error=error,
         odds=int(given.get("odds", 100)),
+        # A verb that names requests but has no `--times` affects only one request.
         times=1 if requests and "times" not in verb.options else fault.option("times"),
         nth=fault.option("nth") or 1,
         reset_ms=fault.option("reset_ms") if "reset_ms" in given else None,
@@ -84,7 +92,10 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
 
 
 def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation[None]:
-    """Give the gateways the rule, and take it back at the end. They apply a verb without a duration at once."""
+    """Send the gateways the fault's rule, run the verb's own steps or wait for its end, and withdraw the rule.
+
+    A verb with neither steps nor `--for` is complete as soon as the gateways have applied the rule.
+    """
     try:
         fault.notes += yield from faults.publish_client_rules()
         if fault.verb.word in _STEPS:
@@ -93,11 +104,12 @@ def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation[No
             yield from fault.hold(tally.is_used_up)
     finally:
         fault.client_rule = None
+        # Send without waiting, because a generator that is being closed cannot yield.
         faults.share_client_rules()
     if fault.verb.word == "apply-late":
         faults.operations.gateways.drain()  # so the write is applied when the fault has ended
-    yield from faults.publish_client_rules()
-    fault.stands = True
+    yield from faults.publish_client_rules()  # now wait until the gateways confirm
+    fault.stands = True  # the user's request can be answered
 
 
 _STEPS: Final[dict[str, Procedure]] = {
