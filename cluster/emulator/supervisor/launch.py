@@ -1,4 +1,8 @@
-"""Starts a supervisor for `LocalCluster.launch`, and waits for its report."""
+"""Starts a supervisor for `LocalCluster.launch`, and waits for its report.
+
+The *report* is one JSON document on a pipe, which says whether the cluster has started. The *lifeline* is a descriptor
+by which the supervisor notices the end of its launcher. A *program* is what the nodes run, if not the default node.
+"""
 
 import contextlib
 import json
@@ -40,9 +44,9 @@ ERROR_BYTES_MAX: Final = 64 << 10
 
 
 def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | None) -> Path:
-    """Start a supervisor and wait for its report; return the run directory.
+    """Check the spec, start a supervisor, and wait until it has started the nodes. Return the run directory.
 
-    A data directory that holds a cluster keeps its id, so that clients find the same cluster.
+    If the data directory already holds a cluster, that cluster's id is kept, so that clients recognize it.
     """
     check_type("spec", spec, ClusterSpec, "a ClusterSpec")
     if program is not None:
@@ -50,12 +54,13 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
     spec, program = _fitted(spec, program)
     _check_users(spec.open_to)
     require_extras(spec)
-    if program is not None and spec.on:
+    if program is not None and spec.on:  # `on` puts the nodes on the hosts of a Ray cluster
         raise UsageError("on: a custom node program runs only on this machine")
     undo_interrupted_recovery(spec.data_dir)
     if (stored := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=stored.cluster_id)
     spec = fitted_spec(spec, stored)
+    # An emulated disk reaches this kind of node only through a tracer, so the machine must support tracing.
     if spec.kind.needs_watcher and spec.hardware.has_disks:
         from cluster.emulator.faults.guests import check_watchable
 
@@ -108,7 +113,8 @@ def _spawn_supervisor(
 def _fitted(
     spec: ClusterSpec, program: NodeProgram | None
 ) -> tuple[ClusterSpec, NodeProgram | None]:
-    """Let a spec and a program agree on the kind of node. Raises `UsageError`."""
+    """Return the spec and the program, completed so that both name the same kind of node. Raises `UsageError`."""
+    # A kind without a `flag` (such as `--bin`) needs no program from the user, so its own module is the program.
     if program is None and spec.kind_name and not spec.kind.flag:
         from cluster.emulator.supervisor.children.processes import NodeProgram
 
@@ -117,7 +123,8 @@ def _fitted(
     if program is not None:
         spec = kind.hooks.fit_spec(spec, program)
         if kind.flag and spec.kind.module == kind.module:
-            program = replace(program, kind_name=spec.kind_name)  # a stored cluster has its network
+            # Kinds that share a module can differ in their network. A stored cluster keeps the kind that it has.
+            program = replace(program, kind_name=spec.kind_name)
             kind = program.kind
     if spec.kind is not kind:
         remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
@@ -126,7 +133,7 @@ def _fitted(
 
 
 def require_extras(spec: ClusterSpec) -> None:
-    """Check or install what the processes of this cluster import. They install nothing themselves."""
+    """Check or install the optional packages that this cluster needs. Its processes install nothing themselves."""
     if spec.on:
         require_extra("ray", "ray")
     if spec.etcd and spec.kind.needs_ports:
@@ -166,6 +173,7 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
         process.wait()
         process.stderr.close()
         raise CommandError.decode(document)
+    # No report came: the supervisor has crashed or hangs. Its stderr may say why.
     process.kill()
     cause = cause_in(process.stderr.read(ERROR_BYTES_MAX))
     process.stderr.close()

@@ -1,7 +1,8 @@
 """Refuses a change of the members that would stop a distributed log, or lose its records.
 
-Every change of the members ends the open epochs. The next sequencer must then seal them, and a node that has
-left can never answer.
+An *epoch* is the part of a log that one sequencer writes, on a fixed *node set*. Each record goes to a *copyset* of
+these nodes, and is acknowledged when W of them have it. Every membership change ends the open epochs. The next
+sequencer must then *seal* them, which needs answers from enough of their nodes. A node that has left never answers.
 """
 
 from collections.abc import Set
@@ -17,24 +18,33 @@ from node.dlog.status import DlogSnapshot, NodeSet, placed_sets, placement_of
 
 
 def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
-    """Raise `CommandError` unless all logs continue after the change. A frozen node counts as alive."""
+    """Raise `UnavailableError` if a membership change would stop a log or risk its records.
+
+    `members` are the voters before the change, and `joining` is the number of new ones. A frozen node counts as alive.
+    """
     alive = {part.node for part in frame.nodes if part.process.state.alive}
+    # These nodes would refuse to start, because their files are damaged.
     damaged = {part.node for part in frame.nodes if remedy(frame, part) in ("heal", None)}
-    found = reports(frame)
-    every = list(found.values())
-    current = [report for report in every if report.members] or every
-    if leaving and (unlisted(frame) or any(report.lacks_catalog for report in current)):
+    reports_by_node = reports(frame)
+    all_reports = list(reports_by_node.values())
+    # A report without `members` comes from a node that is still catching up, and may be outdated.
+    up_to_date = [report for report in all_reports if report.members] or all_reports
+    # If the catalog does not list all stored records, nobody can tell which of them the leaving nodes hold.
+    if leaving and (unlisted(frame) or any(report.lacks_catalog for report in up_to_date)):
         raise UnavailableError(
             f"{names(leaving)} cannot leave, and nothing was changed: {UNLISTED}"
         )
-    node_sets = dict.fromkeys(placed for report in current for placed in placed_sets(report))
-    complete = {
-        reporter: report for reporter, report in found.items() if not awaits_records(report, frame)
+    node_sets = dict.fromkeys(placed for report in up_to_date for placed in placed_sets(report))
+    not_awaiting = {
+        reporter: report
+        for reporter, report in reports_by_node.items()
+        if not awaits_records(report, frame)
     }
+    # Check the node sets of open epochs first.
     for node_set, regions in sorted(node_sets, key=lambda each: not each[0].is_open):
         repaired = {
             reporter
-            for reporter, report in complete.items()
+            for reporter, report in not_awaiting.items()
             if _has_repaired(report, node_set, members)
         }
         if danger := danger_to(
@@ -52,7 +62,8 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
 
 
 def _has_repaired(report: DlogSnapshot, node_set: NodeSet, members: Set[int]) -> bool:
-    """Tell whether a node knows a node set, and has looked for every record of its own copysets."""
+    """Tell whether a node knows a node set and these members, and has searched for all records that it should hold."""
+    # `log` names only one of the logs that use a node set, so the comparison ignores it.
     is_known = node_set._replace(log="") in (known._replace(log="") for known in report.node_sets)
     return is_known and set(report.members) == members and not report.behind
 
@@ -68,10 +79,10 @@ def danger_to(
     damaged: Set[int] = frozenset(),
     regions: tuple[str, ...] = (),
 ) -> str:
-    """Say what the change would do to the epochs on a node set, and what to do instead; or nothing.
+    """Return how a membership change would endanger the epochs on a node set, with advice; "" if it is safe.
 
-    Only W nodes of a copyset are sure to have a record, and those that have `repaired` the node set.
-    The advice leaves out `damaged` nodes, which would refuse to start.
+    Only W nodes of a copyset are sure to have a record, and those that have `repaired` (copied) what they missed.
+    `joining` is the number of new voters. The advice leaves out `damaged` nodes, which would refuse to start.
     """
     log = node_set.log
     placement = placement_of(node_set, regions)
@@ -79,6 +90,7 @@ def danger_to(
     if not node_set.is_open:
         for copyset in placement.copysets:
             holders = set(with_substitutes(copyset, tuple(sorted(members))))
+            # With W nodes of a copyset down, a record may have no copy on a running node.
             is_exposed = len(set(copyset) - alive) >= min(placement.replication.w, len(copyset))
             if is_exposed and holders & down & leaving and not holders & alive & repaired:
                 return (
@@ -92,6 +104,7 @@ def danger_to(
             f" {_start(needed - damaged)}If the data is gone, run node remove or replace with --logs stop, and then run:"
             f" raftdeck dlog seal {log} --accept-loss"
         )
+    # Refuse if this change takes the number of members, or of running members, below what writes need.
     for before in (members, members & alive):
         if len(before - leaving) + joining < node_set.nodes_min <= len(before):
             return (
@@ -102,4 +115,5 @@ def danger_to(
 
 
 def _start(nodes: Set[int]) -> str:
+    """Return the advice to start these nodes; "" if there are none."""
     return f"First run: raftdeck node start {names(nodes).replace(' ', '')}. " if nodes else ""

@@ -12,6 +12,10 @@ If the supervisor dies, its children die too (`cluster.emulator.supervisor.child
 supervisor stops its cluster cleanly on SIGTERM (`raftdeck down`), SIGINT or SIGHUP, and when a
 launcher in the foreground dies. A detached supervisor keeps running after its launcher has ended.
 
+A *turn* is one pass of the loop. A *frame* is the status of the whole cluster at one time. A *knob* is a setting that
+`raftdeck tune` changes, and a *sweep* tries several values of one. The *lifeline* is a descriptor that shows the end
+of the launcher. *Leaving* means that the whole cluster is shutting down.
+
 `protocol` declares the requests of the control socket, and `router` serves them. Frames are published on an XPUB
 socket, see `cluster.emulator.supervisor.observe.publisher`.
 """
@@ -90,7 +94,10 @@ STEP_MS: Final = 5
 
 
 class Supervisor:
-    """Owns the parts that run one cluster, and steps them in turn. It exists only while the process holds both locks."""
+    """Owns the parts that run one cluster, and steps them in turn.
+
+    It exists only while the process holds the locks of the data directory and the run directory.
+    """
 
     def __init__(
         self,
@@ -100,6 +107,7 @@ class Supervisor:
         starter: Starter,
         stop_causes: StopCauses,
     ) -> None:
+        """Build and connect the parts; `open` starts the nodes. `starter` launches the child processes."""
         self._spec = spec
         self._starter = starter
         self._stop_causes = stop_causes
@@ -154,6 +162,7 @@ class Supervisor:
         router = self._new_router(dispatcher, rolls)
         self._control = ControlServer(self._sockets.control, spec.name, router)
         self._leaving: Operation | None = None
+        """The operation that stops the cluster; None until the shutdown begins."""
 
     @property
     def _processes(self) -> Mapping[int, NodeProcess]:
@@ -169,6 +178,7 @@ class Supervisor:
         )
 
     def _new_annotator(self) -> FrameAnnotator:
+        """Build the part that adds the knobs and the supervisor's own measurements to each frame."""
         return FrameAnnotator(
             tuning=self._tuning,
             load=self._load,
@@ -179,6 +189,7 @@ class Supervisor:
         )
 
     def _new_schedule(self) -> FrameSchedule:
+        """Build the part that decides when to poll the nodes and when to publish a frame."""
         return FrameSchedule(
             groups=self._spec.groups,
             processes=self._processes,
@@ -189,6 +200,7 @@ class Supervisor:
         )
 
     def _new_router(self, dispatcher: Dispatcher, rolls: RollingRestarts) -> RequestRouter:
+        """Build the part that serves the requests of the control socket."""
         return RequestRouter(
             operations=self._operations,
             members=self._members,
@@ -207,24 +219,26 @@ class Supervisor:
     # --- begin and end ----------------------------------------------------------------
 
     def open(self) -> None:
-        """Bind the sockets and start every node."""
+        """Bind the sockets, start the gateways, and start every node without waiting for it."""
         self._sockets.bind(lambda: len(self._processes))
         if self._spec.tcp_port:
             make_key(self._spec.data_dir)
         self._supervision.follow_network(self._spec)
         self._supervision.open()
         self._gateways.open()  # first, because they load the most code
+        # If the last supervisor died during a fault, restore intact directories, and report interrupted power cuts.
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
             if doubt := forget_earlier_run(self._spec.node_dir(node)):
                 text = f"the files of {self._spec.names(node)} are in doubt: {doubt}"
                 self._events.add("doubt", text, cause="system", node=node)
             self._operations.begin(node, "system")
+        # One node may be called n0, although its directory has its real number. With `on`, that is on another host.
         if self._spec.names.zero and not self._spec.on:
             self._link_name(self._spec.names.zero)
 
     def _link_name(self, node: int) -> None:
-        """Let the name that commands print for a node lead to its directory."""
+        """Make a symbolic link from the name that commands print for a node, such as n0, to the node's directory."""
         link = self._spec.data_dir / self._spec.names(node)
         try:
             if link.is_symlink():
@@ -238,10 +252,10 @@ class Supervisor:
         self._schedule.start()
         while not self._turn():
             pass
-        self._observer.receive()  # the nodes' last notes
+        self._observer.receive()  # the nodes' last reports about their messages
 
     def close(self) -> None:
-        """Kill nodes that still run after a failure, and close the sockets."""
+        """Kill the nodes that still run after a failure, restore damaged files, and close all parts."""
         self._gateways.close()
         self._end_load()
         for sidecar in self._sidecars:
@@ -251,7 +265,7 @@ class Supervisor:
         for node in self._operations.damaged:
             put_back(self._spec.node_dir(node))
         for node in self._processes:
-            with contextlib.suppress(OSError):  # the next start removes it
+            with contextlib.suppress(OSError):  # if this fails, the next start does it
                 forget_unsynced(self._spec.node_dir(node))
         self._messages.close()
         self._supervision.close()
@@ -260,7 +274,7 @@ class Supervisor:
         self._sockets.close()
 
     def _end_load(self) -> None:
-        """End the sweep and the cluster's own load for good."""
+        """Close the sweeper, the tuning and the built-in load generator, so that nothing starts the load again."""
         self._sweeper.close()
         self._tuning.close()
         self._load.close()
@@ -268,7 +282,7 @@ class Supervisor:
     # --- one turn ---------------------------------------------------------------------
 
     def _turn(self) -> bool:
-        """Wait for the next event and handle it. Return True when the cluster has ended."""
+        """Wait for input or a timeout, then let every part do one step. Return True when the cluster has ended."""
         self._watch_descriptors()
         ready = dict(self._sockets.poller.poll(self._timeout_ms()))
         self._supervision.step()
@@ -314,14 +328,17 @@ class Supervisor:
             process.log.rotate()
 
     def _timeout_ms(self) -> int:
+        """Return how long the poller may sleep before some part needs its next step."""
         if self._messages.has_work:
             return 0
+        # A request, the shutdown or a fault (`next_ns` is 0) is in progress, and needs frequent steps.
         if self._control.is_busy or self._leaving is not None or not self._faults.next_ns:
             return STEP_MS
         due_s = min(self._schedule.due_s, self._faults.next_ns / 1e9)
-        return max(0, int((due_s - time.monotonic()) * 1000) + 1)
+        return max(0, int((due_s - time.monotonic()) * 1000) + 1)  # rounded up, to not wake early
 
     def _watch_descriptors(self) -> None:
+        """Update the poller with the descriptors that the parts currently wait for."""
         readers = (
             self._gateways.descriptors | self._starter.descriptors | self._stop_causes.descriptors
         )
@@ -331,8 +348,9 @@ class Supervisor:
     # --- nodes ------------------------------------------------------------------------
 
     def _reap_children(self) -> None:
+        """After SIGCHLD, deal with the nodes and sidecars that have ended, and restart nodes whose host is back."""
         self._starter.reap()
-        self._supervision.step()  # a host's last report comes before its end
+        self._supervision.step()  # read a process's last report before recording its end
         for process in self._processes.values():
             self._reap(process)
         if self._leaving is None:
@@ -342,17 +360,23 @@ class Supervisor:
             sidecar.step()
 
     def _reap(self, process: NodeProcess) -> None:
+        """If a node's process has ended, report that. Restart a server that has exited on purpose, where allowed."""
         if (exited := process.reap()) is None:
             return
         if not self._spec.kind.lacks("messages"):
             self._messages.ended(process, self._spec.names)
-        is_declared = exited.code == NodeExit.DECLARED_EXIT and process.cause == "system"
-        if not is_declared or self._leaving is not None or process.node in self._operations.damaged:
+        # A real server's recipe can declare exit codes with which the server ends itself when it is cut off.
+        exited_on_purpose = exited.code == NodeExit.DECLARED_EXIT and process.cause == "system"
+        if (
+            not exited_on_purpose
+            or self._leaving is not None
+            or process.node in self._operations.damaged
+        ):
             self._operations.report_end(process)
-        elif why := self._supervision.prepare_restart(
+        elif refusal := self._supervision.prepare_restart(
             process.node, self._nodes.program, self._faults.begun
         ):
-            self._operations.report_end(process, remark=why)
+            self._operations.report_end(process, remark=refusal)
         else:
             self._operations.revive(process)
 
@@ -381,7 +405,10 @@ class Supervisor:
         self._leaving = self._faults.end_and_then(self._operations.stop_all())
 
     def _aftermath(self, request: AnyRequest) -> str:
-        """Say what the next start does about a command that is given up. It knows only what `Members` has stored."""
+        """Return the message for a request that the shutdown interrupts: what of it survives until the next start.
+
+        Only what `Members` has stored survives, such as the membership and the engine.
+        """
         members = "a membership change that has begun continues at the next start"
         if not isinstance(request, Tune):
             return f"the command may have begun, and {members}"
@@ -393,6 +420,7 @@ class Supervisor:
         )
 
     def _step_leaving(self) -> bool:
+        """Run one step of the shutdown, if it has begun. Return True when it has finished or failed."""
         if self._leaving is None:
             return False
         try:
@@ -406,7 +434,7 @@ class Supervisor:
 
 
 def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) -> None:
-    """Take the locks, run the cluster until it ends, and leave only the data."""
+    """Lock the data and run directories, and run the cluster until it ends. Only its data remains afterwards."""
     run_dir = options.run_dir
     check_descriptors(spec, spec.nodes)
     signal_pipe = catch_signals()
@@ -421,25 +449,26 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
         with contextlib.closing(supervisor):
             supervisor.open()
             report(options.report_fd, {"ok": True, "pid": os.getpid()})
-            options.report_fd = None
+            options.report_fd = None  # the launcher gets only one report, even after a later error
             supervisor.run()
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run as a process. The exit code is that of a verb (`cluster.common.exits`)."""
+    """Run the supervisor's process, and report a failed start to the launcher. Return an `Exit` code."""
     options = parse_arguments(arguments)
     reset_signals()
     try:
-        if NO_ASSERTIONS:
+        if NO_ASSERTIONS:  # an error message if Python runs with -O
             raise UnfitEnvironmentError(NO_ASSERTIONS)
         spec = read_spec(options.spec, options.data_dir)
         with contextlib.closing(Starter()) as starter:
-            # With Ray, keepers start the nodes, and this process may get children of Ray's.
+            # With Ray (`on`), the remote hosts start the nodes, and this process may have children of Ray's.
+            # So it then neither forks nodes from a preloaded process, nor reaps the orphans of wrapped servers.
             if not spec.on and (module := options.node_program.shared_module):
                 starter.open_forker(module, options.run_dir)
             if not spec.on and options.node_program.kind.child:
                 starter.reap_orphans()
-            gc.enable()
+            gc.enable()  # it was disabled while the code was loading
             supervise(spec, options, starter)
     except CommandError as error:
         report(options.report_fd, {"ok": False} | error.encode())
@@ -449,7 +478,7 @@ def main(arguments: list[str] | None = None) -> int:
         failure = start_failure(f"{type(error).__name__}: {error}")
         report(options.report_fd, {"ok": False} | failure.encode())
         raise
-    return int(Exit.HELD)
+    return int(Exit.HELD)  # success
 
 
 if __name__ == "__main__":

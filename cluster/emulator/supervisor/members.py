@@ -1,10 +1,10 @@
 """Adds, promotes, removes and replaces the nodes of a running cluster.
 
-Theory of operation. `CLUSTER.json` says which nodes there are and which of them shall leave. `step`
-compares this wish with what the groups report, and repeats it to the nodes until every group has the
-wanted voters: the leader of a group may change at any time, and the supervisor too may be started anew
-halfway. Raft takes the steps (`node.raft.types.Membership`): a new node gets the log first, then joint
-consensus changes the voters.
+Theory of operation. `CLUSTER.json` holds the *wish*: which nodes there are, and which of them shall leave. `step`
+compares the wish with what the Raft groups report, and repeats it to the nodes until every group has the wanted
+voters. The change is then *settled*. Repeating is necessary: a group's leader may change at any time, and the
+supervisor may restart halfway. Raft takes the steps (`node.raft.types.Membership`): a new node gets the log first,
+then joint consensus changes the voters. A *row* is one node's status of one group; *logs* are the distributed logs.
 
 A node that shall leave runs until no group needs it (`cluster.emulator.status.voters`), and others have its log records
 (`cluster.emulator.status.departures`).
@@ -81,7 +81,7 @@ class Members:
         create: Callable[[ClusterSpec, int], None],
         remove: Callable[[int], None],
     ) -> None:
-        """`create` and `remove` make and forget what the supervisor keeps of a node."""
+        """`create` sets up the supervisor's state for a new node, and `remove` drops that of a node that has left."""
         self.spec = spec
         self._operations = operations
         self._create = create
@@ -92,10 +92,11 @@ class Members:
         self._begun: set[int] = set()
         """The groups whose first voters this supervisor has named."""
         self._retiring: dict[int, Operation] = {}
+        """For each leaving node that no group needs any more: the operation that stops and forgets it."""
         self._removed_by: dict[int, str] = {}
-        """The step that has asked a node to leave; empty for a person."""
+        """For each leaving node: the scenario step that removes it; empty if a person does."""
         self._hindrances: dict[int, str] = {}
-        """Why a node could not leave, or (0) the change could not end, as last reported."""
+        """The last reported reason why a node cannot leave; under the key 0, why the change cannot finish."""
         self.checks: Mapping[str, Callable[[tuple[int, ...], Options], None]] = {
             "remove": lambda nodes, options: self.check(0, nodes, options),
             "replace": lambda nodes, options: self.check(
@@ -103,6 +104,7 @@ class Members:
             ),
             "promote": self._check_promotion,
         }
+        """By verb: a check of all selected nodes together, which runs before anything is changed."""
 
     # --- commands ---------------------------------------------------------------------
 
@@ -115,7 +117,10 @@ class Members:
     def join(
         self, joining: Joining, *, logs: str = "protect", step: str = ""
     ) -> Generator[None, None, tuple[int, ...]]:
-        """Add new nodes, and wait until they vote, or as learners until they have the data. Return them."""
+        """Add new nodes, and return their numbers once they vote, or once they have the data if they are learners.
+
+        `logs="stop"` allows a change that stops a log. `step` is the scenario step that the events name as their cause.
+        """
         if (count := joining.nodes) < 1:
             raise UsageError(f"count must be at least 1, not {count}")
         options = {"logs": OPTIONS["logs"].read(logs)}
@@ -129,14 +134,14 @@ class Members:
         return new
 
     def leave(self, node: int) -> Operation[str]:
-        """Remove a node, and wait until it has ended."""
-        self.change(0, (node,))
+        """Remove a node, and wait until it has ended. Return a line that says where its data stays."""
+        self.change(0, (node,))  # no node joins
         yield from self.until_settled(f"n{node} leaves")
         advice = self._warning() or "; delete it if you do not need it"
         return f"its data stays in {self._place(node)}{advice}"
 
     def replace(self, node: int) -> Operation[str]:
-        """Put a new node in the place of one, in a single change, and wait for it."""
+        """Replace a node with a new one in a single change, and wait until that is done. Return a line for the user."""
         (new,) = self._change(Joining(learner=node in self.spec.learners), (node,))
         yield from self.until_settled(f"n{new} takes the place of n{node}")
         yield from self._until_caught_up((new,))
@@ -156,6 +161,7 @@ class Members:
         return f"n{node} votes now{self._warning()}"
 
     def _check_promotion(self, nodes: tuple[int, ...], options: Options) -> None:
+        """Raise `CommandError` unless all these nodes are learners, a quorum exists, and the logs can continue."""
         learners = self.spec.wanted_learners
         if others := [node for node in nodes if node not in learners]:
             advice = f"the learners are: {_names(learners)}"
@@ -186,6 +192,7 @@ class Members:
                 yield from sleep(POLL_S)
 
     def _voters_of(self, nodes: tuple[int, ...]) -> tuple[int, ...]:
+        """Return these nodes without the learners."""
         return tuple(node for node in nodes if node not in self.spec.learners)
 
     def _place(self, node: int) -> str:
@@ -195,28 +202,34 @@ class Members:
         return str(self.spec.node_dir(node))
 
     def _warning(self) -> str:
-        """Say if the logs have not survived the change, or if one host now has too many voters."""
+        """Return warnings to append to a reply: about logs in trouble, and hosts with too many voters; else ""."""
         frame = self._operations.observer.newest_frame(os.getpid())
         return "".join(f"; WARNING: {line}" for line in [*troubles(frame), *crowded_hosts(frame)])
 
     def change(self, count: int, leaving: tuple[int, ...], step: str = "") -> tuple[int, ...]:
-        """Write down the wish and start the new nodes. Return their numbers.
+        """Begin a change that adds `count` voters and removes `leaving`. Return the new nodes, without waiting.
 
-        `step` is the cause of the change's events. By default it is the one that acts on the leaving nodes.
+        `step` is the scenario step that the events name as their cause. By default, the one that acts on `leaving`.
         """
         return self._change(Joining(count), leaving, step)
 
     def _change(
         self, joining: Joining, leaving: tuple[int, ...], step: str = ""
     ) -> tuple[int, ...]:
+        """Check a change, store it as the new wish, and start the new nodes. Return their numbers.
+
+        The method `step` then carries the change out. For the parameter `step`, see `change`.
+        """
         count = joining.nodes
         self._check(count, leaving)
         events = self._operations.events
+        # `max` picks a step that is not empty, if any leaving node has one.
         step = step or max(map(events.step_of, leaving), default="")
         self._removed_by |= dict.fromkeys(leaving, step)
         spec = self.spec
         if count:
             check_descriptors(spec, len(spec.node_ids) + count)
+        # New nodes get numbers that no node has ever had.
         last = max(spec.last_node, *spec.node_ids)
         new = tuple(range(last + 1, last + 1 + count))
         staying = [node for node in self.wanted if node not in leaving]
@@ -240,7 +253,10 @@ class Members:
         return new
 
     def check(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
-        """Check a whole change of `node add`, `remove`, `replace` or `churn`, before anything is changed."""
+        """Raise `CommandError` if adding `count` voters and removing `leaving` would harm the cluster or its logs.
+
+        With `--logs stop`, the logs are not checked, and the change will not wait for the records of the leaving nodes.
+        """
         self._check(count, leaving)
         if leaving and not count and not self._voters_of(leaving):
             return  # a learner stores no records
@@ -251,13 +267,13 @@ class Members:
             self._departures.forget(leaving)
 
     def _check(self, count: int, leaving: tuple[int, ...]) -> None:
-        """Refuse a change that would leave no cluster, or too large a one."""
-        left = set(self.wanted) - set(leaving)
-        if not left and not count:
+        """Refuse a change that would leave no voter, too many nodes, or no working quorum. `count` nodes join."""
+        kept = set(self.wanted) - set(leaving)
+        if not kept and not count:
             if self.spec.wanted_learners:
                 raise UsageError("the last voter cannot be removed; see: raftdeck node promote")
             raise UsageError("the last node cannot be removed; see: raftdeck down")
-        if (size := len(left.union(self.spec.wanted_learners) - set(leaving)) + count) > NODES_MAX:
+        if (size := len(kept.union(self.spec.wanted_learners) - set(leaving)) + count) > NODES_MAX:
             raise UsageError(f"the cluster would have {size} nodes; the limit is {NODES_MAX}")
         frame = self._operations.observer.newest_frame(os.getpid())
         if count and (lost := lost_quorum(frame)):
@@ -265,10 +281,11 @@ class Members:
                 f"no node can join, because {lost}",
             )
         if leaving:
-            _check_quorum(frame, sorted(left), count if self._voters_of(leaving) else 0, leaving)
+            # If only learners leave, the new nodes that replace them are learners too, and add no voter.
+            _check_quorum(frame, sorted(kept), count if self._voters_of(leaving) else 0, leaving)
 
     def until_settled(self, what: str) -> Operation[None]:
-        """Wait until all groups have the wanted voters. `what` begins the error if that takes too long."""
+        """Wait until the membership change is complete. After `WAIT_S`, raise an error that begins with `what`."""
         deadline = time.monotonic() + WAIT_S
         while not self._settled:
             if time.monotonic() > deadline:
@@ -289,14 +306,18 @@ class Members:
 
     @property
     def _last_voters(self) -> tuple[int, ...]:
+        """The latest voters that all groups had; before any change, the cluster's first nodes."""
         return self.spec.last_voters or tuple(range(1, self.spec.nodes + 1))
 
     def step(self) -> None:
-        """Begin new groups, and repeat the wish if a group does not have it yet. Called once per turn."""
+        """Advance the membership change: repeat the wish to the nodes, or finish once all groups have adopted it.
+
+        Also give new groups for logs their first voters. Called once per turn of the supervisor's loop.
+        """
         self._step_retiring()
         observer = self._operations.observer
         if self._settled and not any(snapshot.dlog for snapshot in observer.snapshots()):
-            return
+            return  # no change is running, and without logs no new group can appear
         if time.monotonic() < self._poll_at:
             return
         self._poll_at = time.monotonic() + POLL_S
@@ -304,14 +325,14 @@ class Members:
         self._begin_groups(rows)
         learners = self.spec.wanted_learners
         if learners and any(
-            row.settled and not row.learners for own in rows.values() for row in own
+            row.settled and not row.learners for node_rows in rows.values() for row in node_rows
         ):
-            self._settled = False  # a group for logs has begun
+            self._settled = False  # a new group for logs still lacks the learners
         if self._settled:
             return
-        seen = (row.group for own in rows.values() for row in own)
-        groups = {*range(self.spec.groups), *self._begun, *seen}
-        answering = {node for node, own in rows.items() if own}
+        reported_groups = (row.group for node_rows in rows.values() for row in node_rows)
+        groups = {*range(self.spec.groups), *self._begun, *reported_groups}
+        answering = {node for node, node_rows in rows.items() if node_rows}
         self._note_leaving()
         if (
             groups_with(self.wanted, rows, learners) == groups
@@ -335,41 +356,52 @@ class Members:
         observer.poll()
 
     def _begin_groups(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> None:
-        """Name the first voters of the groups for logs that have no entry on some node.
+        """Send the first voters of each new group for logs to the nodes that have no entry of that group yet.
 
-        Every node is told, because those that have left group 0 do not learn of new logs.
+        Every answering node is told, because those that have left group 0 do not learn of new logs from its catalog.
         """
-        for own in rows.values():
+        for node_rows in rows.values():
+            # `last` is the last log index. The groups for logs are numbered after the `spec.groups` that hold keys.
             self._begun.update(
-                row.group for row in own if not row.last and row.group >= self.spec.groups
+                row.group for row in node_rows if not row.last and row.group >= self.spec.groups
             )
-        for node, own in rows.items():
-            if own and (empty := self._begun.difference(row.group for row in own if row.last)):
+        for node, node_rows in rows.items():
+            if node_rows and (
+                empty := self._begun.difference(row.group for row in node_rows if row.last)
+            ):
                 args = {"groups": sorted(empty), "voters": list(self._last_voters)}
                 self._operations.observer.tell(node, "begin", args)
 
     def _has_applied(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> bool:
+        """Tell whether a staying node has applied the change and read the catalog since, and so knows of every log."""
         return self._departures.has_applied(self.wanted, rows, self._logs())
 
     def _sees_all_groups(self, groups: set[int], answering: set[int]) -> bool:
-        """Tell whether no silent node can return with a group that the others have never heard of."""
-        before = set(self._last_voters)
+        """Tell whether `groups` is complete: no silent node can return with a group that the others do not know.
+
+        That holds if all possible groups exist, if a majority of the previous voters answers, or if all the previous
+        voters that stay do so.
+        """
+        previous_voters = set(self._last_voters)
         return (
             len(groups) == self.spec.groups + self.spec.dlog_groups
-            or len(before & answering) >= quorum_size(len(before))
-            or before.intersection(self.wanted) <= answering
+            or len(previous_voters & answering) >= quorum_size(len(previous_voters))
+            or previous_voters.intersection(self.wanted) <= answering
         )
 
     def _note_leaving(self) -> None:
+        """Note which log records the leaving nodes hold while they run, so that the change waits even if they die."""
         processes = self._operations.processes
         alive = (node for node in self.spec.leaving if processes[node].state.alive)
         self._departures.note(alive, self._logs())
 
     def _records_have_moved(self, answering: set[int]) -> bool:
+        """Tell whether the staying nodes have copied the log records of the leaving nodes."""
         leaving = self.spec.leaving
         return self._departures.records_have_moved(self.wanted, leaving, answering, self._logs())
 
     def _logs(self) -> dict[int, DlogSnapshot]:
+        """Return each node's newest report on the distributed logs, if it has one."""
         return {
             snapshot.node: snapshot.dlog
             for snapshot in self._operations.observer.snapshots()
@@ -377,24 +409,26 @@ class Members:
         }
 
     def _keep_last_voters(self) -> bool:
-        """Let new groups begin with the wanted voters, also while records still move. Tell whether that is stored."""
+        """Store the wanted voters as `last_voters`, with which new groups begin. Return False if the write fails."""
         if self.spec.dlog_groups and self._last_voters != self.wanted:
             try:
                 self._write(replace(self.spec, last_voters=self.wanted))
             except CommandError as error:
+                # The key 0 stands for the whole change, and not for a node.
                 self._report(0, f"the membership change cannot finish yet: {error}")
                 return False
             self._hindrances.pop(0, None)
         return True
 
     def _finish(self) -> None:
-        """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
+        """Begin to stop each leaving node, or retry after a failure. The change is settled when none is left."""
         for node in self.spec.leaving:
             if node not in self._retiring:
                 self._retiring[node] = self._retire(node)
         self._settled = not self._retiring
 
     def _step_retiring(self) -> None:
+        """Run one step of each operation that stops a leaving node, and report those that fail."""
         for node, retiring in list(self._retiring.items()):
             try:
                 next(retiring)
@@ -406,13 +440,15 @@ class Members:
                 self._report(node, f"n{node} cannot leave yet: {error}")
 
     def _report(self, node: int, hindrance: str) -> None:
+        """Add an event about what holds up a leaving node (0: the whole change), unless it repeats the last one."""
         if hindrance != self._hindrances.get(node):
             self._hindrances[node] = hindrance
             self._operations.events.add("hindered", hindrance, cause="system", node=node or None)
 
     def _retire(self, node: int) -> Operation[None]:
-        """Stop a node and forget it."""
+        """Stop a node that no group needs any more, and remove it from the stored spec and from the supervisor."""
         process = self._operations.processes[node]
+        # An etcd gateway gets time to answer the request that has removed its own node.
         until = time.monotonic() + LINGER_S
         while self.spec.etcd and process.state is ProcessState.RUNNING and time.monotonic() < until:
             yield
@@ -430,18 +466,26 @@ class Members:
         self._operations.events.add("removed", text, cause="user", node=node, step=step)
 
     def store_engine(self, engine: str) -> None:
-        """Make an engine the one with which the cluster starts again. Raises `CommandError`."""
+        """Store the storage engine that the cluster uses from its next start on. Raises `CommandError`."""
         self._write(replace(self.spec, engine=engine))
 
     def store_hardware(self, texts: Mapping[str, Any]) -> None:
-        """Make these machines the cluster's, also after a new start. Raises `CommandError`."""
-        if texts["regions"] != self.spec.regions:
+        """Store the emulated hardware in the spec, so that it survives a restart. Raises `CommandError`.
+
+        `texts` has the hardware settings as text, by field of the spec.
+        """
+        if texts["regions"] != self.spec.regions:  # assign the present nodes to the new regions
             learners = {node: self.spec.hardware.region(node) for node in self.spec.learners}
             texts = {**texts, "regions": seated(texts["regions"], self.wanted, learners)}
         if texts != texts_of(self.spec):
+            # Drop the longer timers that were chosen for the old hardware. The next start fits them again.
             self._write(replace(unfitted_spec(self.spec), **texts))
 
     def _write(self, spec: ClusterSpec, new_places: Mapping[int, str] | None = None) -> None:
+        """Make `spec` the current one: store it in `CLUSTER.json`, and publish its hardware and learners to the nodes.
+
+        Each node stays in its region; `new_places` gives the regions of new nodes. Raises `UnfitEnvironmentError`.
+        """
         places = {node: spec.hardware.region(node) for node in spec.node_ids}
         spec = replace(
             spec, regions=pinned(spec.regions, {**places, **(new_places or {})}, spec.learners)
@@ -457,7 +501,10 @@ class Members:
 def _check_quorum(
     frame: ClusterFrame, left: Sequence[int], new: int, leaving: tuple[int, ...]
 ) -> None:
-    """Refuse to remove nodes if the others could not go on without them."""
+    """Refuse to remove `leaving` unless a majority of the later voters can store entries.
+
+    These are the staying voters in `left`, and a number of `new` ones, which count as healthy.
+    """
     unable = []
     for node in left:
         state = frame.node(node).process.state

@@ -18,7 +18,10 @@ KILL_ALL_S: Final = 5.0
 
 
 class NodeTable:
-    """Main thread. Other parts of the supervisor read `processes`, and only this class changes it."""
+    """The processes and admin connections of all nodes.
+
+    Main thread. Other parts of the supervisor read `processes`, and only this class changes it.
+    """
 
     def __init__(
         self,
@@ -33,9 +36,11 @@ class NodeTable:
         self._starter = starter
         self._poller = sockets.poller
         self._hosts = Hosts(spec, run_dir) if spec.on else None
+        """The remote hosts that run the nodes (`up --on`); None if they run on this machine."""
         self.processes = {node: self._new_process(spec, node) for node in spec.node_ids}
         endpoints = {node: channel_endpoint(run_dir, node, "admin") for node in spec.node_ids}
         self.pool = AdminPool(sockets.context, endpoints)
+        """The connections to the nodes' admin channels."""
         for socket in self.pool.sockets():
             self._poller.register(socket, zmq.POLLIN)
 
@@ -48,7 +53,7 @@ class NodeTable:
         return self.processes[node]
 
     def remove(self, node: int) -> None:
-        """Forget a node that has ended."""
+        """Forget a node that has ended: close its admin connection, and remove its run files."""
         dialer = self.pool.remove(node)
         for socket in (dialer.socket, dialer.monitor):
             self._poller.unregister(socket)
@@ -73,6 +78,7 @@ class NodeTable:
             self._hosts.close()
 
     def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
+        """Return a node's process, not yet started. Its *home* runs it, on a remote host or on this machine."""
         if self._hosts is not None:
             return NodeProcess(node, self._hosts.home(spec, node))
         config = spec.node_config(node, self._run_dir)

@@ -4,9 +4,11 @@ Theory of operation. The supervisor stops the node, and renames its directory to
 damaged copy in its place, and starts the node. The node must refuse these files. When the fault is over, the
 intact directory returns. It also returns when the cluster stops or starts.
 
-If the node accepts the damaged files, it makes new promises with them. Then the intact directory is an older
-copy and must never return, so it is renamed to `DATA/intact/nI.old`. A real server or a user's program
-may do that with its own files, because it may repair them.
+If the node accepts the damaged files, it votes and acknowledges writes with them. Then the intact directory is an
+older copy and must never return, so it is renamed to `DATA/intact/nI.old`.
+
+*Own files* are those that a real server or a user's program stores in its own format, unlike raftdeck's log. Such a
+node may accept damaged own files, because it may repair them. `draws` are random numbers from the fault's seed.
 """
 
 import contextlib
@@ -47,7 +49,7 @@ _FILES_NAMED_MAX: Final = 3
 
 
 def damage_files(faults: Faults, fault: Running) -> Operation[None]:
-    """The procedure of a fault of files."""
+    """Run a `file` fault: damage the nodes' files, wait until the fault is over, restore them, and start the nodes."""
     operations = faults.operations
     if fault.verb.word == "swap" and len(fault.nodes) != 2:
         raise UsageError("file swap needs two nodes, as in: raftdeck file swap n1,n2")
@@ -55,6 +57,7 @@ def damage_files(faults: Faults, fault: Running) -> Operation[None]:
     failure: Exception | None = None
     try:
         yield from _strike(operations, fault)
+        # `--for` counts from now, when the damage is done.
         fault.last_from(time.monotonic_ns())
         yield from fault.hold()
     except Exception as error:  # it is raised again when the files are back
@@ -68,12 +71,14 @@ def damage_files(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _strike(operations: Operations, fault: Running) -> Operation[None]:
+    """Stop the nodes, replace each directory with a damaged copy, and try to start the nodes from these copies."""
     kind = fault.verb.word
     directories = [operations.spec.node_dir(node) for node in fault.nodes]
-    own = set()
+    # Before any node is stopped, check that each has files to damage. `matching` raises an error if it finds none.
+    with_own_files = set()
     for node, directory in zip(fault.nodes, directories, strict=True):
         if aims_at_own_files(directory, fault.given):
-            own.add(node)
+            with_own_files.add(node)
             pattern = str(fault.given.get("files", "*"))
             yield from in_thread(matching, directory / FILES, pattern, fault.names(node))
         elif not read_end(directory):
@@ -88,26 +93,30 @@ def _strike(operations: Operations, fault: Running) -> Operation[None]:
             _beside(directory, ".copy").mkdir(mode=0o700, parents=True)
         else:
             yield from in_thread(_copy, source, _beside(directory, ".copy"))
-    if kind == "rollback":
+    if kind == "rollback":  # let the nodes run on, so that the copies become outdated
         yield from operations.on_each(operations.start, fault.nodes)
         yield from fault.pause(ROLLBACK_S)
         yield from operations.stop_each(fault.nodes)
     for node, directory in zip(fault.nodes, directories, strict=True):
         copy = _beside(directory, ".copy")
         draws = Stream(fault.seed, directory.name)
-        if node in own and ("files" in fault.given or kind not in _WHOLE):
-            what = yield from in_thread(_damage_own_files, fault, node, copy / FILES, draws)
+        # Without `--files`, the kinds in `_WHOLE` affect the whole directory, whatever it holds.
+        if node in with_own_files and ("files" in fault.given or kind not in _WHOLE):
+            description = yield from in_thread(_damage_own_files, fault, node, copy / FILES, draws)
         else:
-            what = _damage(kind, copy, read_end(directory), draws)
+            description = _damage(kind, copy, read_end(directory), draws)
         _install_copy(directory)
         fault.struck()
-        fault.notes.append(f"{fault.names(node)}: {what}")
+        fault.notes.append(f"{fault.names(node)}: {description}")
     yield from together([_try_start(operations, fault, node) for node in fault.nodes])
-    fault.is_repairable = len(own) == len(fault.nodes)
+    fault.is_repairable = len(with_own_files) == len(fault.nodes)
 
 
 def wipe(operations: Operations, node: int, *names: str) -> Operation[None]:
-    """Replace the directory of a stopped node for good, by a copy without `names`. Raises OSError."""
+    """Remove the entries `names` from a stopped node's directory for good. Raises OSError.
+
+    A copy without them replaces the directory, and the original is kept as `DATA/intact/nI.old`.
+    """
     directory = operations.spec.node_dir(node)
     operations.damaged.add(node)
     try:
@@ -115,23 +124,25 @@ def wipe(operations: Operations, node: int, *names: str) -> Operation[None]:
         _install_copy(directory)
         yield from in_thread(_retire_intact, directory)
     finally:
-        put_back(directory)  # after an error
+        put_back(directory)  # restores the original only if a step above has failed
         operations.damaged.discard(node)
 
 
 def _install_copy(directory: Path) -> None:
+    """Set a node's directory aside as the intact one, and put the prepared copy in its place."""
     _move_output(directory, copy := _beside(directory, ".copy"))
     _rename(directory, _beside(directory))
     _rename(copy, directory)
 
 
 def _retire_intact(directory: Path) -> None:
+    """Rename the intact directory to `nI.old`, so that `put_back` never restores it."""
     shutil.rmtree(_beside(directory, ".old"), ignore_errors=True)
     _rename(_beside(directory), _beside(directory, ".old"))
 
 
 def flip_own_files(fault: Running, node: int, root: Path) -> str:
-    """Flip one bit in each chosen file of a running node (`disk flip`). Say what was done."""
+    """Flip one bit in each chosen own file of a running node (`disk flip`). Return a description for the user."""
     if "segment" in fault.given:
         raise UsageError("--segment is for raftdeck's own log; choose the file with --files")
     name = fault.names(node)
@@ -152,6 +163,7 @@ def flip_own_files(fault: Running, node: int, root: Path) -> str:
 
 
 def _try_start(operations: Operations, fault: Running, node: int) -> Operation[None]:
+    """Start a node from damaged files, and note in the fault whether it refuses or accepts them."""
     try:
         yield from operations.start(node)
     except CommandError as error:
@@ -160,55 +172,62 @@ def _try_start(operations: Operations, fault: Running, node: int) -> Operation[N
         fault.notes.append(f"refused: {reason}{advice}")
         yield from operations.on_each(operations.kill, [node])  # it may hang instead of ending
         return
+    # The node runs on the damaged files, so its intact directory is now outdated.
     _retire_intact(operations.spec.node_dir(node))
     fault.unnoticed = True
     fault.notes.append(f"{fault.names(node)} STARTED from these files, and keeps them")
 
 
 def put_back(directory: Path) -> None:
-    """Give a stopped node its intact directory, if that was set aside. Raises OSError."""
+    """Restore a stopped node's intact directory, if a fault has set it aside, and delete the copy. Raises OSError."""
     shutil.rmtree(_beside(directory, ".copy"), ignore_errors=True)
     intact = _beside(directory)
     if intact.exists():
         _move_output(directory, intact)
         shutil.rmtree(directory, ignore_errors=True)
         _rename(intact, directory)
-    with contextlib.suppress(OSError):  # it is not there, or another node needs it
+    with contextlib.suppress(OSError):  # `DATA/intact` is missing, or not empty
         intact.parent.rmdir()
 
 
 def _beside(directory: Path, suffix: str = "") -> Path:
+    """Return where a node's directory is set aside: `DATA/intact/nI`, plus `suffix`."""
     return directory.parent / INTACT / f"{directory.name}{suffix}"
 
 
 def _rename(source: Path, target: Path) -> None:
+    """Rename durably: sync both parent directories afterwards."""
     source.rename(target)
     for path in (target, source):
         OsFilesystem().sync_dir(str(path.parent))
 
 
 def _move_output(source: Path, target: Path) -> None:
+    """Move the files with the node's output (`node.log*`) from one directory to the other."""
     for path in source.glob(_OUTPUT):
         path.replace(target / path.name)
 
 
 def _copy(source: Path, target: Path, *without: str) -> None:
-    """Copy a node's directory without its output, its journal, and sockets or pipes."""
+    """Copy a node's directory, except its output, the tracer's journal, sockets, pipes, and the entries `without`."""
 
     def left_out(directory: str, names: list[str]) -> list[str]:
-        kept = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
-        found = [
-            name for name in names if stat.S_IFMT(Path(directory, name).lstat().st_mode) not in kept
+        """Return the entries of one directory that `copytree` must skip."""
+        copyable_types = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
+        skipped = [
+            name
+            for name in names
+            if stat.S_IFMT(Path(directory, name).lstat().st_mode) not in copyable_types
         ]
         if Path(directory) == source:
-            found += [JOURNAL, *without, *(path.name for path in source.glob(_OUTPUT))]
-        return found
+            skipped += [JOURNAL, *without, *(path.name for path in source.glob(_OUTPUT))]
+        return skipped
 
     shutil.copytree(source, target, symlinks=True, ignore=left_out)
 
 
 def _damage_own_files(fault: Running, node: int, root: Path, draws: Stream) -> str:
-    """Damage the chosen files of a copy. Say what was done."""
+    """Damage or remove the chosen own files in the copy at `root`. Return a description for the user."""
     kind = fault.verb.word
     name = fault.names(node)
     if kind == "wipe":
@@ -223,13 +242,17 @@ def _damage_own_files(fault: Running, node: int, root: Path, draws: Stream) -> s
 
 
 def _listed(texts: list[str]) -> str:
+    """Join the first few texts with commas, and say how many more there are."""
     more = len(texts) - _FILES_NAMED_MAX
     return ", ".join(texts[:_FILES_NAMED_MAX] + ([f"and {more:,} more"] if more > 0 else []))
 
 
 def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
-    """Damage a copy whose log ends at the position `end`. Say what was done."""
-    if kind in _WHOLE:
+    """Damage the last log segment, or the last snapshot, in a copy. Return a description for the user.
+
+    `end` is the position up to which the log is durable.
+    """
+    if kind in _WHOLE:  # the way in which `_strike` made the copy is already the damage
         return f"its directory {_WHOLE[kind]}"
     path = directory / "wal" / segment_name(number_of_position(end))
     size = offset_of_position(end)
@@ -243,7 +266,7 @@ def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
 
 
 def _damage_file(kind: str, path: Path, name: str, size: int, draws: Stream) -> str:
-    """Damage the second quarter of the first `size` bytes. Say what was done."""
+    """Damage a file at a random offset in the second quarter of its first `size` bytes. Return a description."""
     path.chmod(path.stat().st_mode | stat.S_IWUSR)
     offset = draws.between(size // 4, size // 2)
     length = min(_SECTOR, size // 4 or 1)
@@ -254,9 +277,11 @@ def _damage_file(kind: str, path: Path, name: str, size: int, draws: Stream) -> 
         os.truncate(path, offset)
         return f"{name} ends at byte {offset:,} of {size:,}"
     with path.open("r+b") as file:
+        # A misdirected write repeats the file's first bytes, and a hole is zeros. If the chosen place already
+        # holds these bytes, search backwards for a place where they change something.
         content = file.read(length) if kind == "misdirect" else bytes(length)
         while os.pread(file.fileno(), length, offset) == content and offset > 0:
-            offset = max(0, offset - length)  # a value may consist of zeros
+            offset = max(0, offset - length)
         if os.pread(file.fileno(), length, offset) == content:
             raise OperationFailedError(f"file {kind} would not change {name}; use file flip")
         os.pwrite(file.fileno(), content, offset)

@@ -3,8 +3,13 @@
 Theory of operation. The supervisor owns every fault, so a fault ends even if the program that asked for it
 is dead. If the supervisor dies, the nodes die with it, and so do their faults.
 
-A fault has a *procedure*: a generator that strikes, waits until the fault is over, and repairs. The procedures are
-in `procedures`, `damage` and `client_faults`. The request for a fault is answered as soon as the fault stands.
+A fault has a *procedure*: a generator that injects it, waits until it is over, and repairs. The procedures are
+in `procedures`, `damage` and `client_faults`. A fault *stands* once it is in effect, and the request for it is
+answered then. It is *over* when it has expired or was healed, and has *ended* when its procedure has returned.
+
+A *strike* is one occasion on which a fault took effect. The *proof* is the text that reports the strikes, such as
+"messages hit: 12". A *rule* tells the nodes or gateways what to do to some links, clocks or requests. A *declared*
+fault consists of commands from a real server's recipe. A *life* is one process of a node, numbered by its starts.
 """
 
 import contextlib
@@ -72,13 +77,13 @@ class Running(ActiveFault):
     """For the faults that this one injects in turn, as `client before` does."""
 
     def read_tally(self) -> None:
-        """Take the strikes that the gateways have counted."""
+        """Update `strikes` with the count that the gateways have written to `tally`."""
         if self.tally is not None:
             with contextlib.suppress(FileNotFoundError):  # the run directory was removed
                 self.strikes["ports"] = self.tally.read()
 
     def hold(self, done: Callable[[], bool] = lambda: False) -> Operation:
-        """Answer the request, and wait until the fault is over, or `done`."""
+        """Mark the fault as in effect, so that its request is answered. Then wait until it is over or `done()`."""
         self.stands = self.rests = True
         while not self.is_over and not done():
             yield
@@ -124,7 +129,7 @@ class Injector:
         self._operations.gateways.share(list(rules))
 
     def settle_client_rules(self) -> Operation:
-        """Wait until these rules are applied. Return a note for each who is late."""
+        """Wait until the shared rules are applied. Return a note for each gateway that is late."""
         return (yield from self._operations.gateways.settle())
 
 
@@ -148,14 +153,18 @@ class Faults:
         self.members = members
         self.run_dir = run_dir
         self._cutting: set[int] = set()
-        """The nodes whose own files are losing their power just now."""
+        """The nodes whose unsynced file changes a power cut is undoing just now."""
         self.lasting: set[tuple[int, str]] = set()
-        """The declared faults without an end that were proved, as node and name."""
+        """The declared faults that have taken effect and have no command to end them, as node and name."""
         self._running: dict[int, tuple[Running, Operation]] = {}
+        """Each fault that has not ended, with its procedure, by number."""
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
+        """The number of the newest fault."""
         self._with_outside_data: set[int] = set()
+        """The nodes for which an event has already said that they keep data outside their directory."""
         self._rules: list[Rule] = []
+        """The rules of links and clocks that were last written to the run directory."""
         self._injector = operations.spec.kind.hooks.injector_class()(operations)
 
     @property
@@ -165,7 +174,7 @@ class Faults:
 
     @contextlib.contextmanager
     def cutting_files(self, nodes: set[int]) -> Iterator[None]:
-        """While the block cuts the files of these nodes, no other fault may start them."""
+        """Keep other faults from starting these nodes while the block applies a power cut to their files."""
         self._cutting |= nodes
         try:
             with self.operations.damaging(nodes):
@@ -174,7 +183,7 @@ class Faults:
             self._cutting -= nodes
 
     def standing(self) -> tuple[FaultTruth, ...]:
-        """Return the faults that have not ended."""
+        """Return the status of each fault that is in effect and has not ended."""
         return tuple(self._truth(fault) for fault, _ in self._running.values() if fault.stands)
 
     def known(self, since: int) -> list[FaultTruth]:
@@ -184,13 +193,13 @@ class Faults:
         return sorted(found, key=lambda fault: fault.number)
 
     def begun(self, since: int) -> list[FaultTruth]:
-        """As `known`, and also the faults that have reached only some of their nodes."""
+        """Return the faults of `known`, and also those that are still being injected, which may affect some nodes."""
         starting = (self._truth(fault) for fault, _ in self._running.values() if not fault.stands)
         return [*self.known(since), *starting]
 
     @property
     def next_ns(self) -> int:
-        """When a procedure needs its next step (monotonic); 0 if one is at work."""
+        """When `step` is next needed (monotonic ns): at the earliest expiry of a fault, or 0 if a procedure is busy."""
         faults = (fault for fault, _ in self._running.values())
         return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
 
@@ -207,6 +216,7 @@ class Faults:
             yield
         if fault.error is not None:
             raise fault.error
+        # A client fault that has already ended answers with its proof, which includes the notes.
         if fault.verb.group == "client" and fault.ended_unix_ms is not None:
             return [self._truth(fault).proof], fault.number
         return list(fault.notes), fault.number
@@ -235,13 +245,14 @@ class Faults:
         return fault
 
     def step(self) -> None:
-        """Run one step of every procedure."""
+        """Run one step of every procedure, and the periodic work of the injector. Called once per turn of the loop."""
         self._injector.step()
         self._tell_of_outside_data()
         for number in list(self._running):
             self._step(number)
 
     def _tell_of_outside_data(self) -> None:
+        """Add an event, once per node, if it keeps data outside its directory, where power cuts do not reach."""
         for snapshot in self.operations.observer.snapshots():
             node = snapshot.node
             path = snapshot.disk and snapshot.disk.outside
@@ -259,7 +270,10 @@ class Faults:
         self._running.clear()
 
     def give_up(self) -> None:
-        """As `close`, but let declared faults end: what their commands did outlasts the processes."""
+        """Begin the shutdown: drop all procedures except those of declared faults, which are told to end.
+
+        Those must still run their end commands, because their effects outlast the nodes' processes.
+        """
         for number, (fault, procedure) in list(self._running.items()):
             fault.healed = True
             fault.cut_off_s = time.monotonic() + _LAST_BEGIN_S
@@ -268,7 +282,7 @@ class Faults:
                 del self._running[number]
 
     def end_and_then(self, operation: Operation) -> Operation:
-        """After `give_up`, wait a while for the faults that are left, and then run an operation."""
+        """After `give_up`, wait up to `LAST_END_S` for the declared faults to end. Then run `operation`."""
         deadline = time.monotonic() + LAST_END_S
         while self._running and time.monotonic() < deadline:
             yield
@@ -276,8 +290,10 @@ class Faults:
         return (yield from operation)
 
     def _step(self, number: int) -> None:
+        """Run one step of a fault's procedure. If it returns or fails, record the fault as ended."""
         fault, procedure = self._running[number]
         try:
+            # Until the fault is healed, events of its nodes name the scenario step that asked for it.
             with self.operations.events.credited(fault.nodes, "" if fault.healed else fault.step):
                 next(procedure)
             self.count(fault)
@@ -291,14 +307,19 @@ class Faults:
             fault.error = UnfitEnvironmentError(f"{fault.verb.name}: {error}")
         del self._running[number]
         fault.ended_unix_ms = cluster_time.unix_ms()
-        said = tuple(filter(None, (fault.doubt, *fault.notes)))
-        if fault.error and not str(fault.error).endswith(said):
+        # Add the error to the notes, unless it only repeats one of them.
+        already_noted = tuple(filter(None, (fault.doubt, *fault.notes)))
+        if fault.error and not str(fault.error).endswith(already_noted):
             fault.notes.append(str(fault.error))
+        # A fault that never took effect is not kept.
         if fault.stands or fault.strikes:
             self._ended.append(self._truth(fault))
 
     def heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation[list[str]]:
-        """End the faults that name one of the nodes. `node heal` ends those of every group."""
+        """End the faults on these nodes that `verb` undoes, and return a line for each.
+
+        `heal` ends all faults of its group, and `node heal` those of every group. Another verb ends only its opposite.
+        """
         is_all = set(nodes) == set(self.operations.processes)
         ending = [
             fault
@@ -317,6 +338,7 @@ class Faults:
         return str(proof)
 
     def _end(self, ending: list[Running]) -> Operation[list[str]]:
+        """Heal these faults, wait until they have ended, and return a line for each. Fail after a timeout."""
         for fault in ending:
             fault.healed = True
         timeout_s = heal_timeout_s(self.operations.spec.start_timeout_ms)
@@ -333,6 +355,7 @@ class Faults:
         return [str(self._truth(fault)) for fault in ending]
 
     def _truth(self, fault: Running) -> FaultTruth:
+        """Return a fault's current status, with the gateways' newest counts and the injector's additions."""
         fault.read_tally()
         self._injector.amend(fault)
         return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
@@ -344,14 +367,14 @@ class Faults:
         return [other for other, _ in self._running.values() if other.number < fault.number]
 
     def count(self, fault: Running) -> None:
-        """Take the strikes that the nodes have reported. Each life of a node counts from 0."""
+        """Update a fault's strikes from the nodes' statuses. Each life counts from 0, so it has its own entry."""
         for snapshot in self.operations.observer.snapshots():
             for number, strikes in snapshot.strikes:
                 if number == fault.number:
                     fault.strikes[snapshot.node, snapshot.pid, snapshot.incarnation] = strikes
 
     def announced(self, fault: Running, procedure: Operation) -> Operation:
-        """Run a procedure between two events: one names the fault, the other its proof."""
+        """Run a procedure, with one event at the fault's start, and one at its end that reports its effect."""
         events = self.operations.events
         text = self._truth(fault).text
         events.add("fault", text, cause="user", node=fault.nodes[0])
@@ -363,14 +386,17 @@ class Faults:
             events.add("healed", f"over: {text}", cause="system", effect=proof)
 
     def publish_rules(self, changed: Running) -> Operation:
-        """Write the rules of all standing faults, and wait until the running nodes have read them."""
+        """Publish the link and clock rules of all faults that are not over, and wait until the nodes have read them.
+
+        `changed` is the fault that calls this, because it begins, is over, or must cover other members.
+        """
         members = tuple(self.operations.processes)
         faults = [fault for fault, _ in self._running.values() if not fault.is_over]
         rules = [rule for fault in faults for rule in fault.rules(members)]
-        if changed.is_over:
-            ends = {node for link in self._truth(changed).links for node in link}
+        if changed.is_over:  # the catch-up of the affected nodes is timed from now
+            link_ends = {node for link in self._truth(changed).links for node in link}
             ended_ns = min(time.monotonic_ns(), changed.until_ns)
-            self.operations.observer.returns.healed({*changed.nodes, *ends}, ended_ns)
+            self.operations.observer.returns.healed({*changed.nodes, *link_ends}, ended_ns)
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules
@@ -379,13 +405,14 @@ class Faults:
         for process in self.operations.processes.values():
             process.home.share_rules(rules)
         answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
-        has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
+        # Tell the answering nodes first, then the rest. The rest need not hear of an expiry: a rule has its end time.
+        has_expired = changed.is_over and not changed.healed
         for nodes in (answering, () if has_expired else set(members) - answering):
             yield from together([self._tell_rules(node) for node in nodes])
             changed.stands = True  # the request does not wait for nodes that are still starting
 
     def _tell_rules(self, node: int) -> Operation:
-        """Tell a node as soon as its own host has the rules. A silent host must not delay the others."""
+        """Wait until a node's host has the rules, then make the node apply them. Other hosts are not awaited."""
         process = self.operations.processes.get(node)
         while process is not None and not process.home.share_rules(self._rules):
             yield
@@ -401,7 +428,7 @@ class Faults:
         self._injector.share_client_rules(rules)
 
     def publish_client_rules(self) -> Operation:
-        """Send the rules, and wait until the running gateways apply them. Return those that are late."""
+        """Send the client rules, and wait until the running gateways apply them. Return a note for each late one."""
         self.share_client_rules()
         return (yield from self._injector.settle_client_rules())
 
@@ -419,13 +446,17 @@ class Faults:
         )
 
     def lives(self, fault: Running) -> dict[int, int]:
-        """Return how often each node of a fault was started, for `revive`."""
+        """Return the start count of each node of a fault. A later comparison shows whether the node was restarted."""
         processes = self.operations.processes
         return {node: processes[node].starts for node in fault.nodes if node in processes}
 
     def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
-        """Start the nodes that are down, unless something else has taken them over meanwhile."""
+        """Start the dead nodes among `lives`, which is an earlier result of the method `lives`.
+
+        Skip a node that has been restarted since then, has left the cluster, or has files that a fault has damaged.
+        """
         operations = self.operations
+        # A node must not start while a power cut still changes its files.
         while any(node in self._cutting for node in lives):
             yield
         down = [

@@ -1,6 +1,8 @@
 """The faults that hold one request, or its reply, while something else happens: `client before` and `client pause`.
 
 The gateway lets the request go on when the fault's rule ends, which is when its procedure returns.
+The *event* of `client before` is the second fault, such as a kill, which is injected while the request is held.
+A *tally* is a file to which the gateways append one byte, a *mark*, for each occurrence that they count.
 """
 
 import contextlib
@@ -27,12 +29,12 @@ _QUIETS_MAX: Final = 2
 
 
 def event_of(fault: Running) -> Action:
-    """Return the verb that `client before` runs."""
+    """Return the verb of the fault that `client before` injects while the request is held."""
     return next(action for action in ACTIONS if action.word == fault.given["event"])
 
 
 def before(faults: Faults, fault: Running) -> Operation[None]:
-    """Wait until a gateway holds the request, and begin the other fault."""
+    """Run `client before`: wait until a gateway holds the request, then inject the event, such as a kill."""
     node = yield from _await_hold(fault)
     if node is None:
         return
@@ -44,7 +46,8 @@ def before(faults: Faults, fault: Running) -> Operation[None]:
         case "isolate":
             yield from _isolate(faults, fault, node)
         case "compact" if "Watch" in str(fault.given["requests"]).split(","):
-            yield from compact_now(faults, fault)  # no watch need be open yet
+            # The held request may itself be the one that opens a watch, so do not wait for an open one.
+            yield from compact_now(faults, fault)
         case "compact":
             yield from _compact_behind(faults, fault)
         case "expire-lease":
@@ -59,20 +62,22 @@ def before(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def pause(faults: Faults, fault: Running) -> Operation[None]:
-    """Wait until a gateway holds the reply, let leases expire, and give the other clients their turn."""
+    """Run `client pause`: wait until a gateway holds the reply, then expire leases and let the other clients act."""
     if (yield from _await_hold(fault)) is not None:
         yield from _expire_leases(faults, fault)
 
 
 def _await_hold(fault: Running) -> Generator[None, None, int | None]:
-    """Return the node whose gateway holds the request; None if the fault has ended first."""
+    """Wait until a gateway holds the request, and return that gateway's node. None if the fault ends first."""
     tally = fault.tally
     assert tally is not None
+    # The rule applies to a single request, so the tally is used up as soon as that request is held.
     yield from fault.hold(tally.is_used_up)
     return tally.first_node() if tally.is_used_up() else None
 
 
 def _passed_on(fault: Running, option: str) -> Options:
+    """Return one option of this fault, for the fault that it injects; nothing if the user has not given it."""
     return {option: fault.given[option]} if option in fault.given else {}
 
 
@@ -89,7 +94,7 @@ def _is_of_etcd(fault: Running) -> bool:
 
 
 def _place_leader(faults: Faults, fault: Running, node: int) -> Operation[None]:
-    """Make etcd's member the leader, so that its loss needs an election. With `--brief`, make it a follower."""
+    """Make `node` the leader, so that its loss forces an election. With `--brief`, make sure that another leads."""
     frame = yield from faults.operations.fresh_frame()
     leader = frame.leader()
     wanted = node
@@ -103,23 +108,26 @@ def _place_leader(faults: Faults, fault: Running, node: int) -> Operation[None]:
 
 
 def _kill(faults: Faults, fault: Running, node: int) -> Operation[None]:
+    """Kill the node whose gateway holds the request. It restarts after `DOWN_MS`."""
     if _is_of_etcd(fault):
         yield from _place_leader(faults, fault, node)
     yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": DOWN_MS})
-    if fault.option("brief"):
+    if fault.option("brief"):  # do not wait for the session timeout of a Kafka broker
         faults.operations.observer.controller.expire_sessions(time.monotonic())
 
 
 def _isolate(faults: Faults, fault: Running, node: int) -> Operation[None]:
+    """Cut off the node whose gateway holds the request, for long enough that other nodes take over its roles."""
     operations = faults.operations
     spec = faults.operations.spec
     if _is_of_etcd(fault):
         yield from _place_leader(faults, fault, node)
-        failover_ms = 0
+        failover_ms = 0  # etcd needs only the election, whose time is added below
     elif fault.option("brief"):
         failover_ms = _BRIEF_ISOLATION_MS
     else:
-        # If the node was the controller, its successor begins its session anew.
+        # Kafka fences a broker when its session times out. Allow half a session more: if the node was the
+        # controller, the next controller starts that timeout anew.
         failover_ms = spec.broker_session_ms * 3 // 2
     for_ms = failover_ms + 2 * spec.timers.election_ms_max
     yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": for_ms})
@@ -131,20 +139,24 @@ def _isolate(faults: Faults, fault: Running, node: int) -> Operation[None]:
 
 
 def _compact_behind(faults: Faults, fault: Running) -> Operation[None]:
-    """Hold the watches back, let the request go on, and compact when it has ended. So the watches miss it."""
+    """Make the watches miss the held request: delay them, release the request, and compact once it has ended."""
     everyone = tuple(faults.operations.processes)
-    others = Tally.of_others(faults.run_dir, fault.number)
-    _, number = yield from _run(faults, fault, event_of(fault), everyone, {"for_ms": FOR_MS_MAX})
-    fault.client_rule = None
+    activity = Tally.of_others(faults.run_dir, fault.number)
+    # The `compact` fault delays the watches while it is active, and compacts when it is ended below.
+    _, compact_number = yield from _run(
+        faults, fault, event_of(fault), everyone, {"for_ms": FOR_MS_MAX}
+    )
+    fault.client_rule = None  # without the rule, the gateway releases the request
     yield from faults.publish_client_rules()
     deadline = time.monotonic() + _LAG_S_MAX
-    while not (fault.is_over or HELD_ONE_ENDED in others.marks() or time.monotonic() > deadline):
+    while not (fault.is_over or HELD_ONE_ENDED in activity.marks() or time.monotonic() > deadline):
         yield
-    with contextlib.suppress(OperationFailedError):  # a heal has ended both
-        yield from faults.end(number)
+    with contextlib.suppress(OperationFailedError):  # a heal has already ended both faults
+        yield from faults.end(compact_number)
 
 
 def _expire_leases(faults: Faults, fault: Running) -> Operation[None]:
+    """Expire the clients' leases (or the one of `--lease`), and wait until the other clients have reacted."""
     verb = ACTIONS_BY_NAME["client-expire-lease"]
     everyone = tuple(faults.operations.processes)
     yield from _run(faults, fault, verb, everyone, _passed_on(fault, "lease"))
@@ -152,22 +164,22 @@ def _expire_leases(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _let_others_act(faults: Faults, fault: Running) -> Operation[None]:
-    """Wait until the other clients have done what the end of a lease lets them do.
+    """Wait until the other clients have reacted to an expired lease, for example by taking over a lock.
 
-    A server cannot see a client that sleeps, so the wait ends when no request has come or ended for `--quiet`. Once
-    another client has succeeded with the very write that is held, it has taken over, and a part of that is enough.
+    A server cannot see a client that sleeps, so the wait ends when no request has begun or ended for `--quiet`.
+    A fraction of that time is enough once another client has made the same write as the held one (`OVERTAKEN`).
     """
-    others = Tally.of_others(faults.run_dir, fault.number)
+    activity = Tally.of_others(faults.run_dir, fault.number)
     quiet_s = (fault.option("quiet_ms") or QUIET_MS) / 1000
-    earlier = seen = len(others.marks())
+    marks_at_start = marks_seen = len(activity.marks())
     began_at = changed_at = time.monotonic()
     while not fault.is_over:
         yield
-        marks = others.marks()
+        marks = activity.marks()
         now = time.monotonic()
-        if len(marks) > seen:
-            seen = len(marks)
+        if len(marks) > marks_seen:
+            marks_seen = len(marks)
             changed_at = now
-        share = _QUIET_SHARE_AFTER_OVERTAKING if OVERTAKEN in marks[earlier:] else 1
+        share = _QUIET_SHARE_AFTER_OVERTAKING if OVERTAKEN in marks[marks_at_start:] else 1
         if now > changed_at + share * quiet_s or now > began_at + _QUIETS_MAX * quiet_s:
             return

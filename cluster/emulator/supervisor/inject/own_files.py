@@ -1,4 +1,9 @@
-"""The own files of a real server or a user's program, whose format raftdeck does not know: choosing and cutting."""
+"""Chooses which own files of a node to damage, and applies power cuts to them.
+
+*Own files* are those that a real server or a user's program stores, in a format that raftdeck does not know. In
+power-loss mode, a tracer *watches* them, and records their unsynced changes in a *journal* directory. A *cut* (power
+cut) undoes such changes. A *doubt* is a reason why the files may be in a state that no real power cut leaves.
+"""
 
 import contextlib
 import os
@@ -28,45 +33,50 @@ class DoubtfulCutError(Exception):
 
 
 def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth, str]:
-    """Lose the unsynced changes of a node that has ended: all, or those that a seed draws. Say what was lost."""
+    """Apply a power cut to the own files of a node that has ended. Return what was lost, as a status and as text.
+
+    Without a seed, all unsynced changes are lost; with one, a random part of them. Raises `DoubtfulCutError`.
+    """
     from cluster.external.tracer.control_block import ControlBlock, DoubtError
     from cluster.external.tracer.pending import cut
 
     journal = node_dir / JOURNAL
-    files: list[tuple[str, str]] = []
+    lost_files: list[tuple[str, str]] = []
     try:
-        with contextlib.suppress(OSError):  # the power of a full disk can fail too
+        with contextlib.suppress(OSError):  # on a full disk, cut without this marker
             (journal / _CUTTING).touch()
-        lost = cut(node_dir / FILES, journal, seed, "ext4", files.extend)
-        seen = ControlBlock(journal).figures()
+        lost = cut(node_dir / FILES, journal, seed, "ext4", lost_files.extend)
+        traced = ControlBlock(journal).figures()
     except (DoubtError, OSError) as error:
         raise DoubtfulCutError(str(error)) from None
     finally:
-        with contextlib.suppress(OSError):  # the next cut then has the doubt
+        with contextlib.suppress(OSError):  # if this fails, the next cut reports a doubt
             _empty_journal(node_dir)
-    missed = tuple(map(str, seen.untested))
-    is_used = seen.operations or any(lost) or missed or has_used_wal(node_dir)
+    # The reasons why some changes counted as stored without a sync, so that the cut could not lose them.
+    missed = tuple(map(str, traced.untested))
+    is_used = traced.operations or any(lost) or missed or has_used_wal(node_dir)
     truth = CutTruth(
         node=node,
         lost_bytes=lost.size,
         lost_names=lost.names,
         is_unused=not is_used,
         missed=missed,
-        lost_files=tuple(files),
+        lost_files=tuple(lost_files),
     )
     return truth, "; ".join([str(lost), *missed])
 
 
 def has_used_wal(node_dir: Path) -> bool:
-    """Tell whether a program has asked for the service `wal`, whose log is made on demand."""
+    """Tell whether a user's program has used raftdeck's `wal` service, whose directory is made at the first use."""
     return (node_dir / "wal").exists()
 
 
 def _empty_journal(node_dir: Path) -> None:
-    """Let all own files count as synced. The directory stays, and tells a later cut that they were watched."""
+    """Empty the journal, so that all own files count as synced. Its directory stays, to show that they are watched."""
     from cluster.external.tracer.outside import LIST
 
-    outside = node_dir / JOURNAL / LIST  # the next life shows which of these files are data
+    # Keep the list of files written outside the directory. If the next process reads one back, it holds data.
+    outside = node_dir / JOURNAL / LIST
     paths = outside.read_bytes() if outside.exists() else b""
     forget_unsynced(node_dir)
     (node_dir / JOURNAL).mkdir(mode=0o700)
@@ -75,7 +85,10 @@ def _empty_journal(node_dir: Path) -> None:
 
 
 def forget_earlier_run(node_dir: Path) -> str:
-    """Let all own files count as synced, because the machine may have restarted. Return the doubt that stays."""
+    """At the cluster's start, let all own files count as synced, because the machine may have restarted.
+
+    If the last supervisor ended in the middle of a cut, record that doubt and return its text. Otherwise return "".
+    """
     if not (node_dir / JOURNAL / _CUTTING).exists():
         forget_unsynced(node_dir)
         return ""
@@ -94,29 +107,30 @@ def has_unwatched_files(node_dir: Path) -> bool:
 
 
 def aims_at_own_files(node_dir: Path, given: Options) -> bool:
-    """Tell whether a fault is for the own files: it has a pattern, or the node has no log of raftdeck."""
+    """Tell whether a fault targets the own files: it has `--files`, or the node has own files but no raftdeck log."""
     return "files" in given or (not read_end(node_dir) and (node_dir / FILES).is_dir())
 
 
 def regular_files(root: Path) -> dict[str, int]:
-    """Return the sizes by relative path. Links are not followed, so nothing outside is ever damaged."""
+    """Return the size of each regular file under `root`, by relative path. Symbolic links are not followed."""
     return dict(sorted((name, status.st_size) for name, status in _regular(root)))
 
 
 def _regular(root: Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield each regular file's relative path and status. Skip links, so that nothing outside `root` is damaged."""
     if not root.is_symlink():
         for directory, _, names in os.walk(root):
             for path in (Path(directory, name) for name in names):
                 try:
                     status = path.lstat()
-                except FileNotFoundError:  # the node runs
+                except FileNotFoundError:  # the running node has just removed it
                     continue
                 if stat.S_ISREG(status.st_mode):
                     yield str(path.relative_to(root)), status
 
 
 def matching(root: Path, pattern: str, node_name: str) -> list[str]:
-    """Return the files whose path, or some end of it, fits a pattern. Raises `OperationFailedError`."""
+    """Return the files whose path, or its last components, match a glob. Raises `OperationFailedError` if none does."""
     files = regular_files(root)
     if not files:
         raise OperationFailedError(f"{node_name} has stored nothing yet; try again later")
@@ -132,9 +146,9 @@ def matching(root: Path, pattern: str, node_name: str) -> list[str]:
 
 
 def chosen(root: Path, given: Options, node_name: str) -> dict[str, int]:
-    """Return the files to damage with their `used_bytes`: those of the pattern, or else the fullest one.
+    """Return the files to damage, with their `used_bytes`: all that match `--files`, or else the one with most data.
 
-    Raises `OperationFailedError`.
+    Empty files are left out. Raises `OperationFailedError` if no file remains.
     """
     names = matching(root, str(given.get("files", "*")), node_name)
     used = {name: size for name in names if (size := used_bytes(root / name))}
@@ -145,10 +159,10 @@ def chosen(root: Path, given: Options, node_name: str) -> dict[str, int]:
 
 def check_unshared(node_dir: Path, files: Iterable[str], node_name: str) -> None:
     """Raise `OperationFailedError` if one of these own files has a hard link outside the node's directory."""
-    inside = Counter(status.st_ino for _, status in _regular(node_dir))
+    links_inside_by_inode = Counter(status.st_ino for _, status in _regular(node_dir))
     wanted = set(files)
     for name, status in _regular(node_dir / FILES):
-        if name in wanted and status.st_nlink > max(1, inside[status.st_ino]):
+        if name in wanted and status.st_nlink > max(1, links_inside_by_inode[status.st_ino]):
             raise OperationFailedError(
                 f"{name} of {node_name} has a hard link outside its directory, which would be damaged too;"
                 " remove that link, or use: raftdeck file flip"

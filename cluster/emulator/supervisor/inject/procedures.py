@@ -1,9 +1,14 @@
-"""The procedure of each kind of fault: strike, wait, repair. `cluster.emulator.supervisor.inject.faults` runs them.
+"""The procedure of each kind of fault: inject, wait, repair. `cluster.emulator.supervisor.inject.faults` runs them.
 
 A node applies the faults of its disk, links and clock itself, and counts their strikes. It also cuts its own
 power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
 supervisor sends SIGKILL, which has the same effect. The own files of a server or program lose their
 unsynced changes afterwards, on a thread (`cluster.external.tracer.host_disk`).
+
+A *strike* is one occasion on which a fault took effect, and `fault.struck` counts it. The *proof* is the text that
+reports the strikes and notes. A fault *stands* once it is in effect; `fault.hold` marks that, and waits until the
+fault is over. `lives` maps each node to its start count, so a changed count means that the node was restarted.
+*Own files* are those that a real server or a user's program stores in its own format. A *cut* is a power cut.
 """
 
 import json
@@ -55,7 +60,7 @@ _SHORTAGES: Final = ("MemoryError", "allocate memory", "OUT OF MEMORY", "open fi
 
 
 def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
-    """Return the processes of a fault, without those that have left or whose files are damaged."""
+    """Return the processes of a fault's nodes, except nodes that have left the cluster or have damaged files."""
     operations = faults.operations
     nodes = [node for node in faults.lives(fault) if node not in operations.damaged]
     return [operations.processes[node] for node in nodes]
@@ -65,13 +70,14 @@ def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
 
 
 def _once(fault: Running, operation: Operation) -> Operation[None]:
-    """Run an operation on the nodes of a fault, and keep its notes."""
+    """Run an operation that returns a note or nothing per node. Keep the notes, and count one strike per node."""
     notes = yield from operation
     fault.notes += filter(None, notes)
     fault.struck(len(fault.nodes))
 
 
 def _kill(faults: Faults, fault: Running) -> Operation[None]:
+    """Kill the nodes with SIGKILL, and start them again when the fault is over."""
     operations = faults.operations
     lives = faults.lives(fault)
     yield from _once(fault, operations.on_each(operations.kill, fault.nodes))
@@ -79,24 +85,26 @@ def _kill(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _stop(faults: Faults, fault: Running) -> Operation[None]:
+    """Stop the nodes cleanly, and start them again when the fault is over."""
     lives = faults.lives(fault)
     yield from _once(fault, faults.operations.stop_each(fault.nodes))
     yield from _start_when_over(faults, fault, lives)
 
 
 def _cut_power(faults: Faults, fault: Running) -> Operation[None]:
+    """Cut the power of the nodes, so that they lose unsynced data, and start them again when the fault is over."""
     lives = faults.lives(fault)
     args = _disk_request(faults, fault)
     living = {node: life for node, life in lives.items() if faults.operations.processes[node].alive}
     fault.notes += yield from together([_cut(faults, fault, node, args) for node in lives])
     fault.struck(len(lives))
-    # `all --for` must not end the kill of another fault.
+    # Restart only the nodes that this fault has ended, if there are any: another fault may keep the rest down.
     yield from _start_when_over(faults, fault, living or lives)
 
 
 def _start_when_over(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
-    """Keep nodes down until the fault is over, or until something else has started them all."""
-    fault.last_from(time.monotonic_ns())
+    """Keep the nodes down until the fault is over, then start them. End early if all were restarted by others."""
+    fault.last_from(time.monotonic_ns())  # `--for` counts from now, when the nodes are down
     yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
     yield from faults.revive(fault, lives)
 
@@ -122,19 +130,22 @@ def _promote(faults: Faults, fault: Running) -> Operation:
 
 
 def _pause(faults: Faults, fault: Running) -> Operation[None]:
+    """Freeze the nodes with SIGSTOP, and resume those that are still frozen when the fault is over."""
     operations = faults.operations
     frozen = _processes(faults, fault)
 
     def none_is_frozen() -> bool:
+        """Drop the processes that are not frozen from `frozen`, and tell whether that list is now empty."""
         frozen[:] = [process for process in frozen if process.state is ProcessState.FROZEN]
         return not frozen
 
     try:
         yield from _once(fault, operations.on_each(operations.pause, fault.nodes))
     except CommandError:
-        if none_is_frozen():  # otherwise one has ended meanwhile, and the others must be thawed
+        # If some nodes did freeze, the fault goes on despite the error, so that its end resumes them.
+        if none_is_frozen():
             for process in _processes(faults, fault):
-                process.thaw()  # the signal may still be pending
+                process.thaw()  # the SIGSTOP may still be pending
             raise
     yield from fault.hold(none_is_frozen)
     if not none_is_frozen():
@@ -142,6 +153,7 @@ def _pause(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _throttle(faults: Faults, fault: Running) -> Operation[None]:
+    """Let the nodes run for only `share` percent of each `THROTTLE_S`, by alternating SIGSTOP and SIGCONT."""
     fault.stands = True
     running_s = THROTTLE_S * fault.option("share") / 100
     while not fault.is_over:
@@ -154,6 +166,7 @@ def _throttle(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _crashloop(faults: Faults, fault: Running) -> Operation[None]:
+    """Kill and restart the running nodes until the fault is over, with random pauses of `every_ms` on average."""
     draws = Stream(fault.seed, "crashloop")
     while not fault.is_over:
         lives = {
@@ -167,34 +180,41 @@ def _crashloop(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _shortage(faults: Faults, fault: Running) -> Operation[None]:
-    """Let the kernel refuse all further descriptors, or all further memory."""
+    """Make the kernel refuse the nodes any further descriptors or memory, until the fault is over.
+
+    One strike is counted for each node that crashes or reports the shortage. Crashed nodes restart at the end.
+    """
     kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
     lives = faults.lives(fault)
     processes = _processes(faults, fault)
-    said = {process: process.log.last_lines(LAST_LINES) for process in processes}
+    old_output = {process: process.log.last_lines(LAST_LINES) for process in processes}
     for process in processes:
-        # `poll` needs a limit above the number of descriptors that it waits for.
+        # The limit is 16 and not 0, because `poll` needs a limit above the number of descriptors that it waits for.
         process.limit(kind, fault.number, 16)
+    # Read the output at each step, until the fault is over or all its nodes have been restarted.
     for _ in fault.hold(lambda: not lives.items() & faults.lives(fault).items()):
         yield
-        for process in [process for process in said if process.starts == lives[process.node]]:
-            lines = [
-                line for line in process.log.last_lines(LAST_LINES) if line not in said[process]
+        for process in [process for process in old_output if process.starts == lives[process.node]]:
+            new_lines = [
+                line
+                for line in process.log.last_lines(LAST_LINES)
+                if line not in old_output[process]
             ]
-            found = [line for line in lines if any(word in line for word in _SHORTAGES)]
-            if found or process.state is ProcessState.CRASHED:
-                del said[process]
+            complaints = [line for line in new_lines if any(word in line for word in _SHORTAGES)]
+            if complaints or process.state is ProcessState.CRASHED:
+                del old_output[process]  # count each process only once
                 fault.struck()
                 fault.notes.append(
-                    f"{fault.names(process.node)}: {found[-1] if found else process.exited}"
+                    f"{fault.names(process.node)}: {complaints[-1] if complaints else process.exited}"
                 )
     for process in processes:
         if process.lives(lives[process.node]):
-            process.limit(kind, fault.number, None)
+            process.limit(kind, fault.number, None)  # lift the limit
     yield from _revive_crashed(faults, fault, lives)
 
 
 def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
+    """Start the fault's nodes that have crashed. Nodes that were killed or stopped stay down."""
     crashed = [
         process.node
         for process in _processes(faults, fault)
@@ -207,6 +227,7 @@ def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) ->
 
 
 def _rules(faults: Faults, fault: Running) -> Operation[None]:
+    """Run a fault of links or clocks, which the nodes apply as rules. Raises `UsageError` if it affects nothing."""
     members = list(faults.operations.processes)
     if not any(rule.links or rule.clocks for rule in fault.rules(members)):
         raise UsageError(
@@ -217,6 +238,7 @@ def _rules(faults: Faults, fault: Running) -> Operation[None]:
 
 
 def _keep_rules(faults: Faults, fault: Running) -> Operation[None]:
+    """Publish a fault's rules, again after each membership change, and withdraw them when the fault is over."""
     processes = faults.operations.processes
     members: list[int] = []
     while not fault.is_over:
@@ -224,14 +246,17 @@ def _keep_rules(faults: Faults, fault: Running) -> Operation[None]:
         yield from faults.publish_rules(fault)
         yield from fault.hold(lambda: list(processes) != members)
     yield from faults.publish_rules(fault)
-    yield from faults.operations.fresh_frame()
+    yield from faults.operations.fresh_frame()  # fetches the nodes' final counts of strikes
 
 
 # --- disks ------------------------------------------------------------------------------
 
 
 def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
-    """Return the arguments of the admin verb `fault`."""
+    """Return the arguments of the admin request `fault`, which makes a node apply this disk fault.
+
+    Raises `CommandError` if the fault needs power-loss mode, and the cluster is not in that mode.
+    """
     kind = fault.verb.word
     spec = faults.operations.spec
     cuts_power = fault.given.get("effect") == "powercut"
@@ -246,6 +271,7 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
             f"disk {kind}: first run `raftdeck tune --power-loss on --restart`. Cluster {spec.name!r} is not in"
             " power-loss mode (up --power-loss), so a killed node loses nothing",
         )
+    # The seed is reduced to fit a signed 64-bit integer.
     known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
     if cuts_power:  # the node only ends itself, and `_disk` then undoes its unsynced changes
         known["effect"] = "kill"
@@ -253,6 +279,7 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
 
 
 def _flip(faults: Faults, fault: Running) -> Operation[None]:
+    """Run `disk flip`: a node flips a bit in its raftdeck log itself, and the supervisor does so in own files."""
     operations = faults.operations
     args = _disk_request(faults, fault)
 
@@ -265,35 +292,39 @@ def _flip(faults: Faults, fault: Running) -> Operation[None]:
         operations.events.add("fault", f"disk flip: {text}", cause="user", node=node)
         return text
 
-    told = yield from together([flip(node) for node in fault.nodes])
-    fault.notes += [f"{text} (--seed {args['seed']})" for text in told]
-    fault.struck(len(told))
+    descriptions = yield from together([flip(node) for node in fault.nodes])
+    fault.notes += [f"{text} (--seed {args['seed']})" for text in descriptions]
+    fault.struck(len(descriptions))
 
 
 def _disk(faults: Faults, fault: Running) -> Operation[None]:
-    """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
+    """Run a lasting disk fault: set it on the nodes, wait until it is over, and remove it.
+
+    The fault may end a node's process. With `--for`, a node that has crashed is restarted when the fault is over.
+    """
     operations = faults.operations
     args = _disk_request(faults, fault)
-    if is_set := bool(fault.given.get("restart")):
+    if is_set_by_restart := bool(fault.given.get("restart")):
         yield from together([_restart_with(faults, node, args) for node in fault.nodes])
     lives = faults.lives(fault)
     living = _processes(faults, fault)
-    uncut: list[int] = []
+    awaiting_cut: list[int] = []
 
     def is_gone() -> bool:
-        # A node that the fault has ended could not report that, but its output says it.
-        # The end of another fault may already have started it again.
+        """Record and drop the processes that have ended, and tell whether the fault has nothing left to wait for."""
+        # A process that this fault has ended cannot report the strike, but its output names the fault.
+        # The end of another fault may already have restarted the node.
         for process in [process for process in living if not process.lives(lives[process.node])]:
             living.remove(process)
             lines = process.log.last_lines(LAST_LINES)
             if any(line.endswith(f"(fault {fault.number})") for line in lines):
-                fault.struck(not any(fault.strikes.values()))
+                fault.struck(not any(fault.strikes.values()))  # only if none is counted yet
                 how = f" with {process.exited}" if process.exited else ""
                 fault.notes.append(f"{fault.names(process.node)} ended{how}")
                 if fault.given.get("effect") == "powercut" and process.alive:
                     fault.notes.append("it was started again before its power could be cut")
                 elif fault.given.get("effect") == "powercut":
-                    uncut.append(process.node)
+                    awaiting_cut.append(process.node)
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart
 
@@ -306,7 +337,7 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
                     f"{fault.names(process.node)}: {_why_unwatched(operations.spec)}"
                 )
         except CommandError:
-            # Otherwise the fault may have been faster than the answer.
+            # If the process has ended, the fault may have killed it before it could answer. That is no error.
             if process.lives(lives[process.node]):
                 raise
 
@@ -315,30 +346,30 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
         return together([operations.tell(process.node, "fault", request) for process in living])
 
     def cut_power() -> Operation[None]:
-        while uncut:
+        while awaiting_cut:
             cut = {"kind": "powercut", "seed": fault.seed}
-            fault.notes.append((yield from _cut(faults, fault, uncut.pop(), cut)))
+            fault.notes.append((yield from _cut(faults, fault, awaiting_cut.pop(), cut)))
 
     try:
-        yield from together([inject(process) for process in living if not is_set])
+        yield from together([inject(process) for process in living if not is_set_by_restart])
     except CommandError:
         yield from heal()  # a refused fault must not stand on the nodes that took it
         raise
     fault.last_from(time.monotonic_ns())
     fault.stands = True
     while not (fault.is_over or is_gone()):
-        yield from fault.hold(lambda: is_gone() or bool(uncut))
+        yield from fault.hold(lambda: is_gone() or bool(awaiting_cut))
         yield from cut_power()
     yield from heal()
     yield from operations.fresh_frame()
-    is_gone()
+    is_gone()  # records the processes that have ended since the last check
     yield from cut_power()
     if "for_ms" in fault.given:
         yield from _revive_crashed(faults, fault, lives)
 
 
 def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation[None]:
-    """Restart a node, which sets a disk fault before its first operation."""
+    """Restart a node with a disk fault active from its first operation. The node reads the fault from a file."""
     operations = faults.operations
     path = faults.run_dir / FROM_START.format(node)
     if operations.spec.on:
@@ -348,14 +379,18 @@ def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operati
     try:
         yield from operations.start(node)
     except CommandError:
-        if operations.processes[node].alive:  # otherwise the fault was faster than its first answer
+        # If the process has ended, the fault has killed it before its first answer. That is no error.
+        if operations.processes[node].alive:
             raise
     finally:
         path.unlink()
 
 
 def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation[str]:
-    """Cut the power of a node, and wait until it has ended. Return which data was lost."""
+    """Cut the power of a node: end its process, and undo the unsynced changes of its own files.
+
+    Add an event, and return a line that says which data was lost.
+    """
     operations = faults.operations
     name = fault.names(node)
     is_alive = operations.processes[node].alive
@@ -368,6 +403,7 @@ def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> 
         with faults.cutting_files(own_files):
             ending = _end_at_work(operations, node, args)
             effects.append((yield from faults.losing_power(node, ending)))
+            # A node that was still starting may have no journal of unsynced changes yet, and then nothing to undo.
             if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
                 effects += yield from _cut_files(operations.spec, fault, node, args)
     except DoubtfulCutError as doubt:
@@ -383,14 +419,15 @@ def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> 
 def _cut_files(
     spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, Any]
 ) -> Operation[list[str]]:
-    """Cut the own files of a node that has ended. Return texts for the proof. Raises `DoubtfulCutError`."""
+    """Undo the unsynced changes to a dead node's own files. Return notes on the loss. Raises `DoubtfulCutError`."""
     directory = spec.node_dir(node)
     if has_unwatched_files(directory):
         raise DoubtfulCutError(_why_unwatched(spec))
-    if not (directory / JOURNAL).is_dir():
-        if not spec.on:  # the directory is on another host
+    if not (directory / JOURNAL).is_dir():  # no tracer has recorded any change
+        if not spec.on:  # with `on`, the directory is on another host and cannot be inspected
             fault.own_files.append(CutTruth(node=node, is_unused=not has_used_wal(directory)))
         return []
+    # `torn` loses a random part of the unsynced changes. Without a seed, all of them are lost.
     seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
     truth, text = yield from in_thread(cut_own_files, node, directory, seed)
     fault.own_files.append(truth)
@@ -398,7 +435,10 @@ def _cut_files(
 
 
 def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation[str]:
-    """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
+    """End a node's process for a power cut. Return what the node printed about the cut, or else how it ended.
+
+    The node is asked to end itself during a write or sync. It is killed if it is frozen, or takes too long.
+    """
     process = operations.processes[node]
     began = time.monotonic()
     if not process.alive:
@@ -406,34 +446,39 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
     life = process.starts
     is_killed = False
     process.expect_end()
-    # To wait for a write of a starting node would move the cut past its recovery.
+    # Kill a starting node at once. Waiting for its next write would delay the cut until after its recovery.
     is_urgent = operations.is_starting(node) and args["kind"] == "powercut"
     if process.state is ProcessState.RUNNING and not is_urgent:
         operations.observer.tell(node, "fault", args)
     while process.lives(life):
-        late = time.monotonic() - began
-        if late > END_TIMEOUT_S:
+        waited_s = time.monotonic() - began
+        if waited_s > END_TIMEOUT_S:
             raise UnfitEnvironmentError(
                 f"{operations.spec.names(node)} did not exit within {END_TIMEOUT_S:.0f} s"
             )
-        if is_urgent or late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
+        if is_urgent or waited_s > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
             process.kill()
             is_killed = True
         yield
-    words = [line for line in process.log.last_lines(LAST_LINES) if POWER_CUT in line]
-    return words[-1].partition(POWER_CUT)[2] if words and not is_killed else "killed from outside"
+    cut_lines = [line for line in process.log.last_lines(LAST_LINES) if POWER_CUT in line]
+    return (
+        cut_lines[-1].partition(POWER_CUT)[2]
+        if cut_lines and not is_killed
+        else "killed from outside"
+    )
 
 
 def _why_unwatched(spec: ClusterSpec) -> str:
+    """Return a message that says why no tracer watches a node's own files, and what the user can do."""
     why = "start the cluster with --power-loss (in Python: power_loss=True)"
-    if spec.power_loss:  # a trial would hold up the supervisor's loop
+    if spec.power_loss:  # testing for the exact reason would block the supervisor's loop
         why = "this system cannot watch them; see: raftdeck doctor"
     why = static_refusal() or why
     return f"its own files are not watched, so disk faults miss them; {why}"
 
 
 def announced(procedure: Procedure) -> Procedure:
-    """Return a procedure that runs between two events: one names the fault, the other its proof."""
+    """Wrap a procedure, so that it adds one event at the fault's start, and one with its effect at the end."""
     return lambda faults, fault: faults.announced(fault, procedure(faults, fault))
 
 

@@ -37,11 +37,15 @@ class AbandonedTransactions:
         self._thread: threading.Thread | None = None
 
     def step(self) -> None:
-        """Check for stuck partitions, if that is due. This does not block."""
+        """Every `CHECK_INTERVAL_S`, find the stuck partitions, and start the thread if there are any. Never blocks.
+
+        A partition is stuck if an open transaction has kept its last stable offset unchanged since the previous check.
+        """
         if time.monotonic() < self._next_check_s:
             return
         self._next_check_s = time.monotonic() + CHECK_INTERVAL_S
         frame = self._frame()
+        # `unstable` counts the offsets from the oldest open transaction on. Subtracting it gives the stable offset.
         stable_offsets = {
             (partition.id, partition.released - partition.unstable)
             for partition in dlog.partitions(frame)
@@ -49,7 +53,8 @@ class AbandonedTransactions:
         }
         stuck = {partition_id for partition_id, _ in stable_offsets & self._stable_offsets}
         for report in dlog.reports(frame).values():
-            stuck.update(report.held)  # the status may have no row for these partitions
+            # The retention of these partitions waits for a transaction. `dlog.partitions` may not list them.
+            stuck.update(report.held)
         self._stable_offsets = stable_offsets
         self._stuck = stuck
         is_settling = self._thread is not None and self._thread.is_alive()
@@ -74,7 +79,7 @@ class AbandonedTransactions:
                             for number, partition in enumerate(log.partitions)
                             if partition.id in stuck
                         ]
-                        admin.settled(log, stuck_numbers)
+                        admin.settled(log, stuck_numbers)  # ends their expired transactions
                 except ClientError as error:
                     if last_error != str(error):
                         say(f"expired transactions cannot be ended yet: {error}")

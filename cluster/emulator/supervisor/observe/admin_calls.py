@@ -40,7 +40,8 @@ class AdminCalls:
     def request_status(self, node: int, since: int, interval_ns: int | None = None) -> int | None:
         """Request a node's status: once, or repeatedly at `interval_ns`. `receive` returns the replies.
 
-        `since` is the `StatusView.token`. Return the request's number, or None if the node is unreachable.
+        `since` (`StatusView.token`) identifies what the supervisor already knows of the node's status.
+        Return the request's number, or None if the node is unreachable.
         """
         args = {"since": since}
         if interval_ns is not None:

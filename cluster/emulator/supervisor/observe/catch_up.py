@@ -1,7 +1,8 @@
 """Completes what nodes report about their catch-up, and adds one event when a catch-up ends.
 
 A node times its own phases (`node.status.catch_up_meter`), so a slow supervisor does not change them. Only what it
-cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.
+cannot see is added here, as the *lead-in*: the time until its code begins to run, or from the end of a fault to the
+leader's first message.
 """
 
 import contextlib
@@ -67,18 +68,21 @@ class CatchUpWatch:
             self._tracked[node].healed_ns = at_ns
 
     def forget(self, process: NodeProcess) -> None:
-        """Note that a process has started or ended. An unfinished catch-up ends without an event."""
+        """Reset the tracking of a node whose process has started or ended. An unfinished catch-up gets no event."""
         node = process.node
         self._tracked.pop(node, None)
         if process.alive:
             self._tracked[node] = _Tracked(process.spawned_ns, is_founder=node in self._founders)
-            self._founders.discard(node)
+            self._founders.discard(node)  # only its first process starts with the cluster
         elif self._run_dir is not None:
             with contextlib.suppress(OSError):  # only a death during a slow start leaves the file
                 progress_path(self._run_dir, node).unlink()
 
     def take(self, snapshot: NodeSnapshot, clock_ahead_ns: int, thawed_ns: int = 0) -> None:
-        """Update a node's catch-up from a status of its current process. Add the event if it has ended."""
+        """Update a node's catch-up from a status of its current process. Add the event if the catch-up has ended.
+
+        `clock_ahead_ns` is how far the node's clock is ahead of ours. `thawed_ns` is when its last freeze ended.
+        """
         tracked = self._tracked.get(snapshot.node)
         report = snapshot.return_report
         if tracked is None or report is None or report == tracked.report:
@@ -89,6 +93,7 @@ class CatchUpWatch:
         if follows_spawn:
             tracked.lead_in = ReturnPhase(STARTING, began_ns - tracked.spawned_ns)
         elif tracked.report is None or tracked.report.began_ns != report.began_ns:
+            # This is a new catch-up of a running process, so the end of a link fault or a freeze may have caused it.
             previous_ns = tracked.report.began_ns - clock_ahead_ns if tracked.report else None
             fault_ended_ns = max(tracked.healed_ns, thawed_ns)
             tracked.lead_in = _wait_after_fault(fault_ended_ns, began_ns, previous_ns)
@@ -155,5 +160,6 @@ def _catch_up_of(node: int, report: ReturnSnapshot, lead_in: ReturnPhase) -> Cat
         by_name[lead_in.name] = replace(lead_in, ns=lead_in.ns + reported_ns)
         phases = tuple(by_name[name] for name in PHASES if name in by_name)
         began_ns -= lead_in.ns
+    # Convert from the monotonic clock to Unix time.
     began_unix_ms = (cluster_time.unix_ns() - time.monotonic_ns() + began_ns) // 1_000_000
     return CatchUp(node, began_unix_ms, phases, report.phase, report.share, report.snapshots)

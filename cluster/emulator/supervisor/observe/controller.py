@@ -2,6 +2,9 @@
 
 A broker that is killed, frozen or cut off keeps its session, and with it its roles, until the timeout. Then it is
 fenced. A clean stop ends the session at once. The log below fails over by itself, and never depends on this.
+
+A broker's *roles* are leading partitions and coordinating groups. An *absence* lasts from a broker's fencing until
+it registers again. Roles go to the brokers with the oldest sessions, until a *rebalance* forgets the absences.
 """
 
 from dataclasses import dataclass, replace
@@ -21,7 +24,7 @@ REBALANCE_S: Final = 300.0
 
 @dataclass(slots=True)
 class _Broker:
-    """The session of one broker. An *absence* lasts from its fencing until it registers again."""
+    """The session of one broker."""
 
     is_new: bool = True
     """Whether its first process is still starting. It then counts as sending heartbeats."""
@@ -51,7 +54,7 @@ class Controller:
     """The sessions of all brokers. Times are monotonic seconds."""
 
     def __init__(self, session_ms: int) -> None:
-        """A session counts from the broker's last heartbeat. 0: the cluster has no brokers."""
+        """`session_ms` is the session timeout, from a broker's last heartbeat; 0 if the cluster has no brokers."""
         self.moved: dict[int, dict[int, int]] = {}
         """By the number of a fault: the leader that it gives each partition."""
         self.relieved: dict[int, tuple[int, ...]] = {}
@@ -61,11 +64,15 @@ class Controller:
         self._logical_time = 0
         """A logical clock that orders fencings, registrations and the creation of partitions."""
         self._rebalance_at = 0.0
+        """The earliest time of the next rebalance."""
         self._created: dict[int, int] = {}
         """By partition: the value of `_logical_time` when a frame first had it."""
 
     def ended(self, node: int, state: ProcessState, now: float) -> None:
-        """Note the end of a broker's process. Frames could miss it, because the next process may run before the next frame."""
+        """Note that a broker's process has ended. A clean stop fences it at once; else its session must time out.
+
+        Frames alone could miss the end, because the next process may already run in the next frame.
+        """
         broker = self._brokers.setdefault(node, _Broker())
         if broker.is_fenced:
             return
@@ -78,13 +85,13 @@ class Controller:
             broker.expires_at = broker.expires_at or self._end_of_session(now)
 
     def expire_sessions(self, now: float) -> None:
-        """Cut a failover short: fence the brokers that are silent, with the next frame."""
+        """Skip the session timeout: the next frame fences every broker whose heartbeats have stopped."""
         for broker in self._brokers.values():
             if broker.expires_at is not None:
                 broker.expires_at = now
 
     def forget_absences(self) -> None:
-        """Give each broker its roles back, with the first frame in which all are well."""
+        """Make the rebalance due now. It happens with the first frame in which all brokers are healthy."""
         self._rebalance_at = 0.0
 
     def marked(self, frame: ClusterFrame, now: float) -> ClusterFrame:
@@ -108,6 +115,7 @@ class Controller:
         """Renew the sessions of the brokers in `heard`, and fence the others when their sessions expire."""
         self._logical_time += 1
         for node, broker in self._brokers.items():
+            # A fenced broker has no session to expire. A restarted one cannot renew the session of its dead process.
             if broker.is_fenced or (node in heard and not broker.is_dead):
                 broker.expires_at = None
             elif broker.expires_at is None:
@@ -125,6 +133,7 @@ class Controller:
             silent=tuple(node for node, broker in brokers.items() if broker.expires_at is not None),
             dead=tuple(node for node, broker in brokers.items() if broker.is_dead),
             absences=absences,
+            # The newest fault comes first, because the first move of a partition wins.
             moved=tuple(move for moves in reversed(self.moved.values()) for move in moves.items()),
             relieved=tuple(node for nodes in self.relieved.values() for node in nodes),
             stalled=tuple(node for fault in stalls for node in fault.nodes),
@@ -134,8 +143,8 @@ class Controller:
     def _note_partitions(self, frame: ClusterFrame) -> None:
         """Record when each partition first appears in a frame.
 
-        Partitions that the frame lacks are forgotten only while all brokers are healthy, because a node
-        that is starting reports no partitions at all.
+        Absences that ended before then do not affect its roles. Partitions that the frame lacks are forgotten
+        only while all brokers are healthy, because a node that is starting reports no partitions at all.
         """
         if not any(broker.absence or broker.expires_at for broker in self._brokers.values()):
             self._created.clear()
@@ -148,14 +157,16 @@ class Controller:
         if not self._session_s:
             return failed_at
         heartbeat_interval_s = HEARTBEAT_SHARE * self._session_s
+        # No real heartbeats are sent. Assume one at every multiple of the interval.
         last_heartbeat_at = failed_at - failed_at % heartbeat_interval_s
         return last_heartbeat_at + self._session_s
 
     def _heard(self, frame: ClusterFrame) -> set[int]:
-        """Return the brokers whose heartbeats would reach a controller, and those that start for the first time."""
+        """Return the brokers that count as sending heartbeats: those in service, and those in their first start."""
         heard = set(frame.in_service())
         following = frame.following()
         for node, broker in self._brokers.items():
+            # The allowance for the first start ends when the node follows a leader, or when any fault is injected.
             if node in following or frame.faults:
                 broker.is_new = False
             if broker.is_new and frame.node(node).process.state is ProcessState.RUNNING:

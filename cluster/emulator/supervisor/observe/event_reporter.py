@@ -1,4 +1,8 @@
-"""Turns changes in the nodes' statuses into events that people read: elections, recoveries, disk faults, health."""
+"""Turns changes in the nodes' statuses into events that people read: elections, recoveries, disk faults, health.
+
+An *obstacle* is what keeps a running node from voting or storing entries, such as a full disk. A *hit* (or *bite*) is
+a disk operation that a fault has affected. A node is *fresh* in a frame if it runs and its status is recent.
+"""
 
 import time
 from typing import Final
@@ -30,6 +34,7 @@ class EventReporter:
         self._obstacles: dict[int, Obstacle] = {}
         """For each unhealthy node: what keeps it from storing entries."""
         self._obstacles_as_of_s = 0.0
+        """The instant of the newest frame that `report_obstacles` has used."""
 
     def forget_process(self, node: int) -> None:
         """Forget the disk faults of a node's process. The next process counts its hits from 0."""
@@ -62,12 +67,12 @@ class EventReporter:
         self._events.add("recovered", text, cause="system", node=status.node, effect=effect)
 
     def report_disk_faults(self, node: int, before: WalSnapshot, after: WalSnapshot) -> None:
-        """Compare two statuses of a log. Report a fault's first hit, and the total when all faults have ended."""
+        """Compare two WAL statuses of a node. Report a disk fault's first hit, and the total once all faults end."""
         # A short fault may begin and end between two statuses. Then only its hits reveal it.
         if after.faults or after.fault_bites > before.fault_bites:
             self._hits_before_fault.setdefault(node, before.fault_bites)
         earlier_hits = self._hits_before_fault.get(node)
-        if earlier_hits is None:
+        if earlier_hits is None:  # the node has no disk fault
             return
         name = self._spec.names(node)
         hits = after.fault_bites - earlier_hits
@@ -82,7 +87,7 @@ class EventReporter:
             self._events.add("healed", text, cause="system", node=node, effect=effect)
 
     def report_election(self, takeover: Takeover, *, is_inferred: bool) -> None:
-        """Report a new leader, dated at its election."""
+        """Report a new leader, dated at its election. `is_inferred`: its role is a guess from its messages."""
         where = f" of group {takeover.group}" if self._spec.groups > 1 else ""
         for part in self._spec.parts:
             if part.name and takeover.node in part.nodes:
@@ -145,11 +150,11 @@ class EventReporter:
 def _current_obstacle(
     frame: ClusterFrame, node_frame: NodeFrame, before: Obstacle | None
 ) -> Obstacle | None:
-    """Return a node's obstacle in a frame. Keep the one from `before` if the change would be misleading."""
+    """Return a node's obstacle in a frame, or None. Keep the previous one, `before`, if a change would mislead."""
     obstacle = frame.obstacle(node_frame.node)
     has_just_started = frame.unix_ms < node_frame.process.since_unix_ms + RESTART_GRACE_MS
     if obstacle is Obstacle.FAR_BEHIND and has_just_started:
-        return before
+        return before  # every restarted node is behind at first
     was_stuck = node_frame.fresh and before in (Obstacle.NO_PROGRESS, Obstacle.UNHEARD)
     if was_stuck and obstacle is None and node_frame.node not in frame.healthy():
         return before  # the node has not recovered; it has only lost the leader that reported it as stuck

@@ -70,7 +70,7 @@ class LeaderlessTime:
         self._names = names
         self._leads: dict[int, _Lead] = {}
         self._given_up: defaultdict[int, set[int]] = defaultdict(set)
-        """By group: the nodes that have given up their leadership."""
+        """By group: the nodes that have stepped down as leader, because no quorum confirmed their entries."""
 
     def lost(self, node: int, at_s: float) -> int:
         """Record that a node ended or froze. Return how many groups lost their leader by that."""
@@ -102,7 +102,8 @@ class LeaderlessTime:
     def _takeover(
         self, snapshot: NodeSnapshot, group: GroupSnapshot, before: _Lead | None, at_s: float
     ) -> Takeover:
-        """Describe how the node of this status has taken over a group from the leader `before`."""
+        """Describe how the node of this status, seen at `at_s`, has taken over a group from the leader `before`."""
+        # How long the node has led. `led_at_ns` is its uptime at the election, or negative if it does not report that.
         led_ns = snapshot.uptime_ns - group.led_at_ns if group.led_at_ns >= 0 else None
         reason = why_elected(group, given_up=self._given_up[group.group])
         gap = _describe_gap(before, group, at_s, led_ns, self._names, reason=reason)
@@ -114,7 +115,8 @@ class LeaderlessTime:
 class PartLeaderlessTime:
     """One `LeaderlessTime` for each part of a system.
 
-    In a sharded part, nobody tells whom a new leader replaces. So each of its nodes has a tracker of its own.
+    A *part* is one kind of server, such as etcd or an application on top of it. A sharded part has several leaders,
+    and no status says which one a new leader replaces. So each of its nodes has a tracker of its own.
     """
 
     def __init__(self, names: NodeNames, parts: Sequence[Part]) -> None:
@@ -157,7 +159,7 @@ def _describe_gap(
     if before is None:
         return ""
     if group.lost_reason in TRANSFERS and group.led_at_ns >= 0:
-        # The old process may end long before or after this moment.
+        # For a transfer, use the new leader's own times: the old process may end long before or after it.
         return f"{reason}, in {(group.led_at_ns - group.lost_at_ns) / 1e6:.0f} ms"
     elected_s = at_s - (led_ns or 0) / 1e9
     # The supervisor and the new leader may both have noticed the loss. The earlier time counts.
@@ -171,6 +173,7 @@ def _describe_gap(
         return reason or f"after {names(before.node)}{in_term(before.term)}"
     lost_s = min(noticed_s)
     text = f"{max(0.0, elected_s - lost_s) * 1000:.0f} ms leaderless"
+    # Without the time of the election, only the time of this status is known.
     if led_ns is None:
         text = f"at most {text}"
     if reason:

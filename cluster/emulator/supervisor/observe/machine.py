@@ -32,7 +32,10 @@ class MachineMeter:
         self._load: MachineLoad | None = None
 
     def load(self) -> MachineLoad | None:
-        """Return the load of the last second; None if it is not known yet."""
+        """Return the busy share of the cores since the last reading, and the share that other programs used.
+
+        None without a recent reading to compare with. The second share is 0 unless the machine is nearly saturated.
+        """
         now = time.monotonic()
         last = self._last
         if last is not None and now < last.at_s + READ_INTERVAL_S:
@@ -42,14 +45,16 @@ class MachineMeter:
             self._last = _Reading(now, idle_s, total_s, _own_times())
             self._load = None
             return None
-        passed_s = total_s - last.total_s
-        idle_share = (idle_s - last.idle_s) / passed_s
+        core_time_s = total_s - last.total_s
+        idle_share = (idle_s - last.idle_s) / core_time_s
         busy_share = min(1, max(0, 1 - idle_share))
         own_s = _own_times() if busy_share >= NEARLY_SATURATED else None
         others_share = 0.0
         if own_s is not None and last.own_s is not None:
-            used_s = sum(max(0, cpu_s - last.own_s.get(pid, 0)) for pid, cpu_s in own_s.items())
-            others_share = max(0, busy_share - used_s / passed_s)
+            cluster_cpu_s = sum(
+                max(0, cpu_s - last.own_s.get(pid, 0)) for pid, cpu_s in own_s.items()
+            )
+            others_share = max(0, busy_share - cluster_cpu_s / core_time_s)
         self._last = _Reading(now, idle_s, total_s, own_s)
         self._load = MachineLoad(round(busy_share, 2), round(others_share, 2))
         return self._load
@@ -61,7 +66,7 @@ def _core_times() -> tuple[float, float]:
     allowed = usable_cpu_numbers()
     cores = [core for number, core in enumerate(cores) if number in allowed] or cores
     idle_s = sum(core["idle"] + core.get("iowait", 0) for core in cores)
-    # The time of guests is also a part of `user` and `nice`.
+    # Leave out the time of virtual machines (`guest`), because `user` and `nice` already include it.
     total_s = sum(
         seconds for core in cores for name, seconds in core.items() if "guest" not in name
     )

@@ -1,11 +1,14 @@
 """Collects the nodes' notes about their messages, and answers the control verb `messages`. Main thread.
 
-Appends, heartbeats and syncs are noted only during a lease, which a reader renews with each request. The
-supervisor passes the lease on to every node once a second, so it also reaches nodes that have restarted.
+A *note* records that a node has sent or received a message, and a *report* is a batch of notes. *Rare* messages, such
+as votes, are always noted. A *gap* in the log marks a time for which notes are missing.
 
-Statuses go before notes. Joining notes is the supervisor's most expensive work, so reports wait in a queue, and each
-turn gives them a slice of time. If they wait too long, only their rare notes are kept, and a gap tells of the others.
-Even reading them costs time, so the nodes then pause their frequent notes.
+The *frequent* ones (appends, heartbeats, syncs) are noted only during a lease, which a reader renews with each request.
+The supervisor passes the lease on to every node once a second, so it also reaches nodes that have restarted.
+
+Statuses have priority over notes. Matching notes is the supervisor's most expensive work, so reports wait in a
+queue, and each turn gives them a slice of time. If they wait too long, only their rare notes are kept, and a gap marks
+the others. Even reading them costs time, so the nodes then pause their frequent notes.
 """
 
 import time
@@ -91,13 +94,17 @@ class MessageCollector:
         self._lease_ns = 0
         """When the readers' lease ends."""
         self._told: dict[int, _Renewal] = {}
+        """By node: the last renewal of the lease. Clearing this makes the next `step` renew all leases."""
         self._offset_ns = cluster_time.unix_ns() - time.monotonic_ns()
         """Unix time minus our monotonic clock."""
         self._step_ns = 0
         """When `step` next renews leases and matches notes."""
         self._next_expiry_ns = 0
+        """When `step` next closes the messages whose arrival nobody will report."""
         self._resting_until_ns = 0
+        """Until this time, only reports that have waited too long are logged."""
         self._paused_until_ns = 0
+        """Until this time, the nodes note only rare messages."""
 
     @property
     def is_watched(self) -> bool:
@@ -150,7 +157,7 @@ class MessageCollector:
             self.log.gap(process.node, self._now_us(), words)
 
     def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
-        """Note that a process has ended. Only a clean stop reports the last notes."""
+        """Log the queued reports, then a process's end. Unless it stopped cleanly, mark a gap for its last notes."""
         self._log_reports(inf)
         node = process.node
         state = process.state
@@ -168,7 +175,7 @@ class MessageCollector:
         self._step_ns = now + STEP_NS
         offset_ns = cluster_time.unix_ns() - now
         if abs(offset_ns - self._offset_ns) > SECOND:
-            self._offset_ns = offset_ns  # the machine was suspended
+            self._offset_ns = offset_ns  # the clocks jumped apart, as after a suspend
         for process in self._processes.values():
             if process.alive:
                 self.log.started(process.node, self._now_us())
@@ -185,6 +192,7 @@ class MessageCollector:
             self._log_reports(until_ns=-inf)  # only the late ones
             return
         self._log_reports(until_ns=now + SLICE_NS)
+        # A pause of the frequent notes is the sign of overload. It counts until `PAUSE_NS` after its end.
         has_paused_lately = self._paused_until_ns > max(0, now - PAUSE_NS)
         if has_paused_lately:
             spent_ns = time.monotonic_ns() - now
@@ -203,6 +211,7 @@ class MessageCollector:
     def close(self) -> None:
         """Decide for the recording whether the last messages were delivered. No further report will come."""
         self._log_reports(inf)
+        # Act as if the wait for further reports had timed out, so that no message stays undecided.
         later_us = self._now_us() + REPORT_TIMEOUT_US
         self.log.match(later_us + 1)
         self.log.expire(later_us)
@@ -210,12 +219,13 @@ class MessageCollector:
     def serve(self, request: GetMessages) -> Generator[None, None, MessagePage]:
         """Return the records that changed after the version `since`, and extend the lease to `watch_ms`.
 
-        With `fresh`, every running node reports first, and has then heard of the lease.
+        With `fresh`, first send the lease to every running node, and wait up to `FRESH_NS` for its next report.
         """
         watch_ms = request.watch_ms
         if not 0 <= watch_ms <= LEASE_MS_MAX:
             raise UsageError(f"messages can be watched for 0 to {LEASE_MS_MAX // 1000} s at a time")
         now, asked_us, is_fresh = time.monotonic_ns(), self._now_us(), request.fresh
+        # Tell the nodes at once if their reports are needed now, or if the old lease ends before the next renewal.
         if is_fresh or (watch_ms and self._lease_ns < now + RENEW_NS):
             self._told.clear()
             self._step_ns = 0

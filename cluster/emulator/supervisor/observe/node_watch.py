@@ -1,4 +1,7 @@
-"""What the supervisor knows about one node: its recent statuses, and the open requests for more."""
+"""What the supervisor knows about one node: its recent statuses, and the open requests for more.
+
+A *frame* is the status of the whole cluster at one time. An *incarnation* lasts from one start of a node to its end.
+"""
 
 import time
 from collections import deque
@@ -55,6 +58,7 @@ class NodeWatch:
         self.process = process
         self._calls = calls
         self._view = StatusView(groups)
+        """Decodes the node's replies into complete statuses."""
         self._history: deque[Seen] = deque(maxlen=HISTORY_MAX)
         """The recent statuses of the current incarnation, oldest first."""
         self._history_at_loss: tuple[Seen, ...] = ()
@@ -62,6 +66,7 @@ class NodeWatch:
         self._last_status: NodeSnapshot | None = None
         """The newest status. Unlike the history, it outlives its process."""
         self._checked_state = process.state
+        """The state of the process at the last `check_process`."""
         self._request: _Request | None = None
         self._subscription: _Subscription | None = None
 
@@ -72,7 +77,7 @@ class NodeWatch:
 
     @property
     def status_at_ns(self) -> int:
-        """When the node took its newest status."""
+        """When the node took its newest status, converted to the supervisor's clock."""
         return self._view.at_ns - self.process.home.clock_ahead_ns
 
     @property
@@ -150,7 +155,7 @@ class NodeWatch:
     def time_of_decoded_s(self) -> float:
         """Return when the node took the status that `decode` has just returned."""
         at_s = self.status_at_ns / 1e9
-        if not self.process.home.host:
+        if not self.process.home.host:  # the node runs on this machine
             return at_s
         # The offset of another host's clock is an estimate that changes. Without these bounds, a status
         # could seem older than its predecessor, or lie in the future.
@@ -163,12 +168,13 @@ class NodeWatch:
     ) -> NodeSnapshot | None:
         """Add a status to the history. Return its predecessor; None if it is the first of an incarnation.
 
-        A frame may still show any status from `keep_all_since_s` on, so those stay complete.
+        Statuses from `keep_all_since_s` on stay complete, because a frame may show them. Older ones are shrunk.
         """
         previous = self.status
         if previous and (previous.pid, previous.incarnation) != (status.pid, status.incarnation):
             self._history.clear()
             previous = None
+        # `CatchUpWatch` keeps the report on the catch-up, so the history need not.
         self._last_status = replace(status, return_report=None)
         remember(self._history, Seen(at_s, self._last_status))
         outdate(self._history, keep_all_since_s)
@@ -187,7 +193,10 @@ class NodeWatch:
         self._checked_state = self.process.state
 
     def frame(self, now_s: float, as_of_s: float, catch_up: CatchUp | None) -> NodeFrame:
-        """Return the node's part of a frame, with the newest status that is not later than `as_of_s`."""
+        """Return the node's part of a frame, with the newest status that is not later than `as_of_s`, if there is one.
+
+        Without a status of a living process, the frame gets only what the node last reported.
+        """
         process = self.process
         last_rates = None
         if not self.is_running:

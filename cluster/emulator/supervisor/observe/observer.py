@@ -61,7 +61,7 @@ class ObserverLinks:
 
     standing_faults: Callable[[], tuple[FaultTruth, ...]]
     with_knobs: Callable[[ClusterFrame], ClusterFrame]
-    """Adds the knobs to a frame."""
+    """Adds the knobs (the settings of `raftdeck tune`) to a frame."""
     is_recording: Callable[[], bool]
     on_report: Callable[[int, object], None]
     """Gets a node's number and its report about the messages that it has sent and received."""
@@ -83,7 +83,9 @@ class Observer:
         self.malformed = 0
         """The number of statuses that could not be decoded."""
         self.returns = CatchUpWatch(events, set(processes), run_dir)
+        """Tracks how each node catches up after a start or a fault."""
         self.controller = Controller(spec.broker_session_ms)
+        """Keeps the sessions of the Kafka brokers."""
         self._spec = spec
         self._processes = processes
         self._events = events
@@ -92,7 +94,9 @@ class Observer:
         self._reporter = EventReporter(spec, events)
         self._leaderless_time = PartLeaderlessTime(spec.names, spec.parts)
         self._progress = ProgressWatch()
+        """Finds the followers whose replication makes no progress."""
         self._devices: DeviceWatch | None = None
+        """Watches the load of the emulated hardware; None without such hardware."""
         self._started_unix_ms = cluster_time.unix_ms()
         self._frame_sequence = 0
         self._instant_ns = 0
@@ -135,7 +139,7 @@ class Observer:
                 self._reporter.report_thaw(watch.process)
 
     def lost(self, node: int) -> str:
-        """Record that a node has ended or frozen. Return the effect on the leaders, as text for the event."""
+        """Record that a node has ended or frozen. Return text for its event, such as "leader lost"; else ""."""
         watch = self._watches[node]
         process = watch.process
         watch.note_loss()
@@ -143,6 +147,7 @@ class Observer:
         if not process.state.alive:
             self.controller.ended(node, process.state, time.monotonic())
         was_stopped_cleanly = process.state is ProcessState.STOPPED and process.cause == "user"
+        # A leader that stops cleanly hands over first, so no leader is lost.
         if was_stopped_cleanly or watch.status is None:
             return ""
         groups_led = sum(group.role == "leader" for group in watch.status.groups)
@@ -199,10 +204,11 @@ class Observer:
             watch.subscribe(interval_ns, now_ns)
 
     def receive(self, ready: Container[object] | None = None) -> None:
-        """Take the replies on the `ready` sockets; without `ready`, all replies that have arrived."""
+        """Read the replies on the `ready` sockets (None: all), and record the statuses among them."""
         for node, replies in self._calls.receive(ready).items():
             watch = self._watches[node]
             watch.note_replies(replies)
+            # Of a backlog, only the newest statuses are worth decoding. None of them depends on an earlier one.
             for reply in replies[-STATUSES_PER_TURN:]:
                 try:
                     status = watch.decode(reply)
@@ -217,7 +223,7 @@ class Observer:
         process = watch.process
         at_s = watch.time_of_decoded_s()
         previous = watch.record(status, at_s, keep_all_since_s=self._oldest_shown_s)
-        if previous is None:
+        if previous is None:  # the first status since the node has started
             self._reporter.report_recovery(status)
         else:
             self._reporter.report_disk_faults(status.node, previous.wal, status.wal)
@@ -230,6 +236,7 @@ class Observer:
 
     def _has_finished_restart(self, process: NodeProcess, status: NodeSnapshot) -> bool:
         """Tell whether a restarted node is back in service: a real server has started, or our node has caught up."""
+        # A node that steadily trails the leader never catches up, so stop waiting for that.
         if status.uptime_ns > PLANNED_RETURN_NS_MAX:
             return True
         if status.server is not None:
@@ -291,6 +298,7 @@ class Observer:
         """Make a frame from the statuses up to `as_of_s`, and add what the supervisor derives from them."""
         now = time.monotonic()
         frame = self._merge_statuses(supervisor_pid, now, as_of_s)
+        # Each of these steps returns the frame with its own findings added.
         frame = self._links.with_knobs(frame)
         if frame.hardware:
             self._devices = self._devices or DeviceWatch()
