@@ -4,6 +4,10 @@ An operation is a generator. It starts an action, then yields until the action h
 its deadline has passed. Its return value is the reply. The supervisor's loop runs one step of every
 operation per turn, so a slow stop does not delay the others. The faults (`inject`) are built from these
 operations, and `dispatch` chooses among both.
+
+A *frame* is the status of the whole cluster. An *incarnation* is one process of a node, numbered by `process.starts`. A
+`Plan` marks a stop or restart as intended, so that the status does not show it as a fault. A *gateway* is a process
+that serves etcd's or Kafka's API for a node.
 """
 
 import contextlib
@@ -78,7 +82,7 @@ class Operations:
     _plans: dict[int, Plan] = field(default_factory=dict)
     """The nodes that a command stops or restarts at this moment."""
     _held_ends: dict[int, bool] = field(default_factory=dict)
-    """Leaders whose stop `_hand_over` reports, and whether each has stopped."""
+    """Leaders whose exit `_hand_over` reports instead of `report_end`, and whether each has exited."""
 
     def __post_init__(self) -> None:
         supervision = self.spec.kind.hooks.supervision_class()
@@ -119,7 +123,7 @@ class Operations:
         return self.observer.newest_frame(os.getpid())
 
     def is_starting(self, node: int) -> bool:
-        """Tell whether a node runs and has not answered yet, or its server has not been ready."""
+        """Tell whether a node's process lives, but has sent no status yet, or wraps a server that was never ready."""
         status = next(
             (snapshot for snapshot in self.observer.snapshots() if snapshot.node == node), None
         )
@@ -127,7 +131,7 @@ class Operations:
         return is_new and self.processes[node].alive
 
     def replayed(self) -> Operation[None]:
-        """See `until_replayed`."""
+        """Wait until the Raft leaders have replayed their logs (`until_replayed`). Other kinds of node need no wait."""
         if self.spec.kind.runs_raft:
             yield from until_replayed(self.fresh_frame, self.observer.groups_of)
 
@@ -135,7 +139,7 @@ class Operations:
 
     @contextlib.contextmanager
     def planned(self, plans: Mapping[int, Plan]) -> Iterator[None]:
-        """While the block runs, a stop or restart of these nodes is planned work."""
+        """While the block runs, the status shows a stop or restart of these nodes as planned, and not as a fault."""
         self._plans |= plans
         try:
             yield
@@ -146,15 +150,16 @@ class Operations:
     def on_each[Result](
         self, run: Callable[[int], Operation[Result]], nodes: Iterable[int]
     ) -> Operation[list[Result]]:
-        """Run an operation on several nodes at the same time, without those that have left."""
+        """Run an operation on several nodes at the same time. Skip nodes that have left the cluster."""
         return (yield from together([run(node) for node in nodes if node in self.processes]))
 
     def stop_each(self, nodes: Iterable[int]) -> Operation[list[None]]:
         """Stop several nodes cleanly. The kind of node may name some that must stop after the others."""
         chosen = [node for node in nodes if node in self.processes]
-        if self.spec.broker_session_ms:
+        if self.spec.broker_session_ms:  # the cluster has Kafka gateways
             yield from self.on_each(self._prepare_stop, chosen)
         newest_frame = partial(self.observer.newest_frame, os.getpid())
+        # Stop in waves: each wave leaves running the nodes that must stop later.
         while len(chosen) > 1 and (last := self.supervision.stops_last(chosen, newest_frame)):
             yield from together([self.stop(node) for node in chosen if node not in last])
             chosen = last
@@ -162,15 +167,18 @@ class Operations:
 
     def restart_each(self, nodes: Collection[int]) -> Operation:
         """Restart several nodes at the same time."""
-        if self.spec.broker_session_ms:
+        if self.spec.broker_session_ms:  # the cluster has Kafka gateways
             yield from self.on_each(self._prepare_stop, nodes)
         return (yield from self.on_each(self.restart, nodes))
 
     def _prepare_stop(self, node: int) -> Operation[None]:
-        """Let a Kafka gateway store its records of `acks=1`, before any node stops."""
+        """Wait until a write quorum has the records that a node's Kafka gateway has acknowledged early (`acks=1`).
+
+        This runs before any node stops, while the quorum still exists. It gives up after `REPLICATE_S`.
+        """
         process = self.processes[node]
         deadline = time.monotonic() + REPLICATE_S
-        with contextlib.suppress(OSError):  # it stops all the same
+        with contextlib.suppress(OSError):  # the node is stopped anyway
             while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
                 if end_early_acks(self.gateways.run_dir, node):
                     return
@@ -181,45 +189,49 @@ class Operations:
     def kill(self, node: int) -> Operation[None]:
         """Send SIGKILL, and wait until the process has ended."""
         process = self.processes[node]
-        life = process.starts
+        incarnation = process.starts
         process.kill()
         yield from until(
-            lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
+            lambda: not process.lives(incarnation),
+            KILL_TIMEOUT_S,
+            f"{self.spec.names(node)} did not exit",
         )
 
     def stop(self, node: int, plan: Plan = NO_PLAN) -> Operation[None]:
         """Stop a node cleanly, or with SIGKILL after the stop timeout of the spec."""
         process = self.processes[node]
-        life = process.starts
+        incarnation = process.starts
         if self.events.is_shutting_down:
             plan = Plan("stops with the cluster")
         process.begin_plan(self._plans.get(node, plan))
         process.ask_to_stop()
         timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
-        # If the whole cluster ends, no node waits for a handover.
+        # A saturated emulated NIC delays the handover of leadership. If the whole cluster ends, no node waits for one.
         if self.spec.hardware and self.spec.kind.runs_raft and not self.events.is_shutting_down:
             timeout_ms += EMULATED_DRAIN_NS_MAX // 1_000_000
         deadline = time.monotonic() + timeout_ms / 1000
-        while process.lives(life) and time.monotonic() < deadline:
+        while process.lives(incarnation) and time.monotonic() < deadline:
             yield
-        if process.lives(life):
+        if process.lives(incarnation):
             text = f"{self.spec.names(node)} did not stop within {timeout_ms} ms: SIGKILL"
             self.events.add("forced", text, cause="system", node=node)
             yield from self.kill(node)
 
     def start(self, node: int) -> Operation:
-        """Start a node and wait for its first answer. If it ends before, report its own error."""
+        """Start a node and wait until it is ready. If its process ends first, raise the node's own error."""
         process = self.processes.get(node)
         if process is None:
             raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
         started_at = time.monotonic()
+        # A node on another host (`spec.on`) needs longer, because Ray must first start a process there.
         timeout_s = START_TIMEOUT_S + (KEEPERS_S if self.spec.on else 0)
-        if not process.alive:  # the end of a fault may have been faster
+        if not process.alive:  # a fault that ended may have started it already
             self.spawn(node)
         is_extended = False
         while process.alive and not self.observer.answered_since(node, started_at):
             is_late = time.monotonic() > started_at + timeout_s
-            if is_late and not is_extended:  # not sooner: measuring holds up the supervisor's loop
+            # Extend the timeout once, by the time to read the data. Only now, because measuring it blocks the loop.
+            if is_late and not is_extended:
                 timeout_s += load_allowance_s(self.spec.data_dir)
                 timeout_s += reading_allowance_s(
                     self.spec.node_dir(node), self.spec.hardware.disk(node)
@@ -271,7 +283,7 @@ class Operations:
         """Record how the process of a node has just ended, and forget its status."""
         exited = process.exited
         assert exited is not None
-        lost = self.observer.lost(process.node)
+        leader_loss = self.observer.lost(process.node)
         self.observer.forget(process.node)
         if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
             self.observer.tell(process.node, "stop", {})
@@ -279,11 +291,12 @@ class Operations:
         cause = process.cause
         text = f"{self.spec.names(process.node)} {state.value} ({exited})"
         if state is ProcessState.CRASHED:
-            last = process.truth().last_log[-1:]
-            text += f": {last[0]}" if last else ""
+            last_log_line = process.truth().last_log[-1:]
+            text += f": {last_log_line[0]}" if last_log_line else ""
         text += f"; {remark}" if remark else ""
         process.log.note(f"raftdeck: {text}")
-        effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
+        effect = f"exit {exited.number}" + (f" · {leader_loss}" if leader_loss else "")
+        # A rolling restart has its own wording, and `_hand_over` reports a leader when its successors are known.
         if not process.plan.is_rolling:
             self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
         elif process.node in self._held_ends:
@@ -294,7 +307,7 @@ class Operations:
     def _report_turn(
         self, process: NodeProcess, plan: Plan, successors: Iterable[int] = ()
     ) -> None:
-        """Record the clean stop of a node in a rolling restart."""
+        """Add the event for the clean stop of a node in a rolling restart. `successors` took over its groups."""
         names = self.spec.names
         next_leaders = names.join(sorted(successors), ", ")
         handover = f"hands over to {next_leaders}, and " if next_leaders else ""
@@ -306,13 +319,13 @@ class Operations:
         """Record that a server has just exited on purpose, and start its node again."""
         text = f"{self.spec.names(process.node)} exited on purpose, and is restarted"
         process.log.note(f"raftdeck: {text}")
-        effect = self.observer.lost(process.node)
+        effect = self.observer.lost(process.node)  # such as "leader lost"
         self.observer.forget(process.node)
         self.events.add(EXITED, text, cause="system", node=process.node, effect=effect)
         self.begin(process.node, "system")
 
     def restart(self, node: int) -> Operation:
-        """Stop the node if it runs, then start it."""
+        """Stop the node if it runs, then start it. In a rolling restart, also report who takes over from a leader."""
         if self._plans.get(node, NO_PLAN).is_rolling and (groups := self._groups_to_pass_on(node)):
             yield from self._hand_over(node, groups)
         elif self.processes[node].alive:
@@ -320,12 +333,15 @@ class Operations:
         return (yield from self.start(node))
 
     def _groups_to_pass_on(self, node: int) -> set[int]:
-        """Return the groups that a node leads, and hands over when it stops."""
+        """Return the groups that a node leads, and hands over when it stops. That needs a second voter."""
         rows = self.observer.groups_of(node) if self.spec.kind.runs_raft else ()
         return {row.group for row in rows if row.role == "leader" and len(row.voters) > 1}
 
     def _hand_over(self, node: int, groups: set[int]) -> Operation[None]:
-        """Stop a leader, and report that when its successors are known. They may win only after its exit."""
+        """Stop the leader of `groups`, and report its stop together with the nodes that took over.
+
+        A successor may win its election only after the leader has exited, so wait up to `SUCCESSOR_S` for them.
+        """
         process = self.processes[node]
         plan = self._plans[node]
         successors = set[int]()
@@ -335,11 +351,12 @@ class Operations:
             deadline = time.monotonic() + SUCCESSOR_S
             while self._held_ends[node] and groups and time.monotonic() < deadline:
                 yield
-                self.observer.poll(deadline - SUCCESSOR_S)
+                self.observer.poll(deadline - SUCCESSOR_S)  # the start of this wait
                 for other in self.processes:
                     for row in self.observer.groups_of(other):
                         if row.role == "leader" and row.group in groups:
                             groups.remove(row.group)
+                            # Name only a node that got the group by a leadership transfer.
                             if row.lost_reason in TRANSFERS:
                                 successors.add(other)
         finally:
@@ -361,10 +378,11 @@ class Operations:
         return (yield from lead(self.spec, node, self.fresh_frame, self.asked))
 
     def _until_state(self, node: int, state: ProcessState) -> Operation[None]:
+        """Wait until a node's process is in `state`. Raises `CommandError` if it ends first, or takes too long."""
         process = self.processes[node]
 
         def reached() -> bool:
-            self.observer.look()
+            self.observer.look()  # updates `process.state`
             return process.state is state or not process.alive
 
         yield from until(
@@ -378,17 +396,20 @@ class Operations:
     # --- requests to one node ---------------------------------------------------------
 
     def on_disk(self, node: int, args: Mapping[str, Any]) -> Operation[str]:
-        """Tell a node to apply a fault. Return its answer."""
+        """Send a disk fault to a node, and add an event. Return the answer, with the name of the node on each line."""
         kind = args["kind"]
         payload = yield from self.asked(node, "fault", args)
         lines = [str(line) for line in payload["lines"]]
-        if kind != "show":
+        if kind != "show":  # "show" changes nothing
             text = f"{self.spec.names(node)} disk {kind}: {'; '.join(lines)}"
             self.events.add("fault", text, cause="user", node=node)
         return "\n".join(f"{self.spec.names(node)}: {line}" for line in lines)
 
     def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation[None]:
-        """Send a request, and wait for its answer while the node runs. A frozen node reads it later."""
+        """Send a request and wait for the answer, but ignore it and all errors.
+
+        Do not wait for a frozen node, which reads the request when it resumes.
+        """
         process = self.processes.get(node)
         if process is None:
             return
@@ -399,40 +420,48 @@ class Operations:
                 yield
 
     def asked(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
-        """Send a request, and return its answer. Raises `CommandError`; the node does not begin it after that."""
+        """Send a request to a node, and return its answer. Raises `CommandError`.
+
+        The request carries a deadline on the clock of the node's host, so the node does not begin it after we gave up.
+        """
         ahead_ns = self.processes[node].home.clock_ahead_ns if node in self.processes else 0
         until_ns = time.monotonic_ns() + ahead_ns + round(ANSWER_TIMEOUT_S * 1e9)
         return (yield from self._exchange(node, verb, {**args, "until_ns": until_ns}))
 
     def _exchange(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+        """Send one request to a node's current process, and return the payload of its reply.
+
+        Raises `CommandError` if the node refuses, ends, or does not answer within `ANSWER_TIMEOUT_S`.
+        """
         observer = self.observer
         process = self.processes.get(node)
         if process is None:
             raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
         deadline = time.monotonic() + ANSWER_TIMEOUT_S
-        life = process.starts
-        number: int | None = None
+        incarnation = process.starts
+        request_id: int | None = None
         # With the inline driver, the thread that reads requests may itself wait in a stalled sync.
-        may_wait = self.spec.wal.driver == "inline" and args.get("kind") == "heal"
+        # `RELEASE_SIGNAL` lets that sync go on, so that the thread can read the request to heal.
+        may_be_stalled = self.spec.wal.driver == "inline" and args.get("kind") == "heal"
         release_at = time.monotonic() + RELEASE_S
         try:
             while time.monotonic() < deadline:
-                if not process.lives(life):
+                if not process.lives(incarnation):
                     text = f"{self.spec.names(node)} ended before it answered: {process.exited}"
                     raise OperationFailedError(text)
-                if number is None:
-                    number = observer.ask(node, verb, args)
-                elif (reply := observer.answer(number)) is not None:
+                if request_id is None:  # not sent yet
+                    request_id = observer.ask(node, verb, args)
+                elif (reply := observer.answer(request_id)) is not None:
                     if not reply.ok:
                         raise OperationFailedError(f"{self.spec.names(node)}: {reply.payload}")
                     return reply.payload
-                elif may_wait and time.monotonic() > release_at:
+                elif may_be_stalled and time.monotonic() > release_at:
                     release_at = time.monotonic() + RELEASE_S
                     process.home.signal(RELEASE_SIGNAL)
                 yield
         finally:
-            if number is not None:
-                observer.give_up(number)
+            if request_id is not None:
+                observer.give_up(request_id)
         raise UnfitEnvironmentError(
             f"{self.spec.names(node)} does not answer ({ANSWER_TIMEOUT_S:.0f} s)"
         )
@@ -446,7 +475,7 @@ class Operations:
 
 
 def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation[None]:
-    """Wait for a condition. `UnfitEnvironmentError` after the timeout."""
+    """Wait for a condition. After the timeout, raise `UnfitEnvironmentError` with `complaint` as its message."""
     deadline = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > deadline:
@@ -456,8 +485,8 @@ def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Op
 
 def sleep(seconds: float) -> Operation[None]:
     """Let an operation wait."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
         yield
 
 
@@ -470,17 +499,17 @@ def together[Result](operations: Sequence[Operation[Result]]) -> Operation[list[
     results: dict[int, Result] = {}
     running = dict(enumerate(operations))
     while running:
-        for place, operation in list(running.items()):
+        for position, operation in list(running.items()):
             try:
                 next(operation)
             except StopIteration as end:
-                del running[place]
-                results[place] = end.value
+                del running[position]
+                results[position] = end.value
             except CommandError as error:
-                del running[place]
+                del running[position]
                 errors.append(error)
         if running:
             yield
     if errors:
         raise errors[0]
-    return [results[place] for place in sorted(results)]
+    return [results[position] for position in sorted(results)]

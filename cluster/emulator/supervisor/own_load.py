@@ -1,4 +1,9 @@
-"""The supervisor's side of the cluster's own load (`cluster.emulator.load.live`): its process, its totals and its audits."""
+"""The supervisor's side of the cluster's own load (`cluster.emulator.load.live`): its process, totals and audits.
+
+The *load* is a helper process that writes to the cluster as the *knobs* (live settings) say. An *epoch* ends when a
+node starts again or exits, or a leader changes. Then the load makes an *audit*: it reads its keys back to count lost
+writes. A write has *vanished* if its whole key is gone, which a delete by a user also causes.
+"""
 
 import time
 from dataclasses import replace
@@ -21,7 +26,10 @@ SILENT_S: Final = 2.0
 
 
 class OwnLoad:
-    """Main thread. The process stays after the load is switched off, because a later power cut may lose its writes."""
+    """Runs the load's process, and sums up its reports. Main thread.
+
+    The process stays after the load is switched off, because a later power cut may lose its writes.
+    """
 
     def __init__(self, operations: Operations, run_dir: Path, starter: Starter) -> None:
         self._operations = operations
@@ -32,15 +40,21 @@ class OwnLoad:
         self.epoch = 0
         """Rises whenever acknowledged writes could have disappeared: a process or a term has changed."""
         self._audited = 0
+        """The epoch of the newest audit."""
         self._terms: dict[int, int] = {}
+        """The highest term of a leader so far, by group."""
         self._lives = (0, 0)
         """How many processes of nodes have restarted, and how many have ended. A new node loses nothing."""
         self._was_at_risk = False
+        """Whether syncs were off, or a disk faked them, at the last report."""
         self._may_have_lost = False
         """Whether a node has ended with unsynced writes. Otherwise a key that vanished was deleted."""
         self._owes_verdict = False
+        """Whether a node has ended, and no event has said yet whether writes were lost."""
         self._recent = LoadFigures()
+        """The metrics of the newest report, which arrived at `_reported_s`."""
         self._reported_s = 0.0
+        # Totals of all reports, as `LoadFigures` describes them.
         self._acked = self._lost = self._unchecked = self._audits = 0
         self._reads = self._stale = 0
 
@@ -58,7 +72,7 @@ class OwnLoad:
         self._stop_reason = reason
 
     def step(self) -> str:
-        """Restart a process that was killed. Return the cause, once, if it has failed by itself."""
+        """Keep the process running, also after a kill. If it has failed by itself, return the cause once; else ""."""
         if not self._shall_run:
             return ""
         self._sidecar.step()
@@ -71,12 +85,15 @@ class OwnLoad:
         self._sidecar.close()
 
     def has_layout(self, knobs: Knobs) -> bool:
-        """Tell whether the load's log is as the knobs say. A load that is off makes no log, but removes one."""
+        """Tell whether the load has finished creating or changing its distributed log as the knobs ask.
+
+        Nothing is pending without a process. Nor is it if the load is off and has no log, because it then creates none.
+        """
         wanted = layout_of(knobs)
         return not self._shall_run or self._layout == wanted or not (knobs.load or self._layout)
 
     def figures(self, knobs: Knobs) -> LoadFigures | None:
-        """Return the figures for a frame."""
+        """Return the load's totals and recent rates for a status frame; None if the load has never run."""
         if not self._is_used:
             return None
         self._advance_epoch(knobs)
@@ -99,26 +116,29 @@ class OwnLoad:
         self._reported_s = time.monotonic()
         self._layout = report.layout
         self._acked += report.figures.acked
-        if report.read_mode == knobs.read_mode:
+        if report.read_mode == knobs.read_mode:  # reads of an earlier mode do not count
             self._reads += report.figures.reads
             self._stale += report.figures.stale
         self._advance_epoch(knobs)
         actions = {fault.action for fault in self._operations.observer.faults()}
         self._was_at_risk = "disk-lie" in actions or not knobs.is_durable
-        # raftdeck does not know whether a node's own files are synced.
+        # raftdeck does not know whether another program syncs its files, so any power cut may lose writes.
         if self._operations.spec.kind.has_own_files:
             self._may_have_lost |= not actions.isdisjoint(POWER_CUTS)
         for audit in report.audits:
             self._take_audit(audit)
 
     def _advance_epoch(self, knobs: Knobs) -> None:
+        """Begin a new epoch if a node has restarted or ended, or a group has a leader in a new term."""
         processes = self._operations.processes
         before = (self._lives, dict(self._terms))
         started = sum(process.starts for process in processes.values())
         ended = started - sum(process.alive for process in processes.values())
+        # Another process has ended since the last call, and there are acknowledged writes that it could have lost.
         if ended > self._lives[1] and self._acked:
             self._may_have_lost |= self._was_at_risk or not knobs.is_durable
             self._owes_verdict = True
+        # The first start of each node is no restart.
         self._lives = started - len(processes), ended
         for node in processes:
             for row in self._operations.observer.groups_of(node):
@@ -127,8 +147,10 @@ class OwnLoad:
         self.epoch += before != (self._lives, self._terms)
 
     def _take_audit(self, audit: Audit) -> None:
+        """Add an audit to the totals, and report its result as an event."""
         events = self._operations.events
         is_current = audit.epoch == self.epoch
+        # Vanished writes count as lost only if a loss was possible. Otherwise they count as unchecked.
         lost = audit.lost + (audit.vanished if self._may_have_lost else 0)
         self._audited = audit.epoch
         self._audits = self._audits + 1
@@ -146,5 +168,6 @@ class OwnLoad:
             events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} checked")
         if lost or is_current:
             self._owes_verdict = False
+        # All nodes run, and the audit is up to date. So a key that vanishes from now on was deleted.
         if is_current and all(process.alive for process in self._operations.processes.values()):
             self._may_have_lost = False

@@ -75,6 +75,7 @@ class Request[R](msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_fi
 
     def decode_reply(self, payload: object) -> R:
         """Rebuild the reply. Raises `msgspec.ValidationError`."""
+        # The reply type is the `R` in the base class `Request[R]`.
         (reply_type,) = get_args(get_original_bases(type(self))[0])
         reply: R = msgspec.convert(payload, reply_type)
         return reply
@@ -103,7 +104,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Greeting(Identity, frozen=True, kw_only=True):
-    """Which supervisor answers, and how its helper processes are doing."""
+    """Which supervisor answers, and how its helper processes (sidecars and gateways) are doing."""
 
     pid: int
     run_dir: str
@@ -121,7 +122,7 @@ class Hello(Request[Greeting], frozen=True, tag="hello", forbid_unknown_fields=F
 
     @override
     def decode_reply(self, payload: object) -> Greeting:
-        """Raise `OtherVersionError` before reading the fields that differ between versions."""
+        """Rebuild the greeting. Check the version first (`OtherVersionError`), because the other fields may differ."""
         identity = msgspec.convert(payload, Identity)
         check_version(identity.name, identity.version, identity.data_dir)
         return msgspec.convert(payload, Greeting)
@@ -324,7 +325,7 @@ class ReportLoad(Request[LoadOrders], frozen=True, tag="load"):
 
     @override
     def arguments(self) -> Mapping[str, object]:
-        """See `Request`."""
+        """Return the fields as values that msgpack can send, with nested objects converted too."""
         return dict(msgspec.to_builtins(self))
 
 
@@ -335,7 +336,7 @@ class ReportClients(Request[None], frozen=True, tag="clients"):
 
     @override
     def arguments(self) -> Mapping[str, object]:
-        """See `Request`."""
+        """Return the fields as values that msgpack can send, with nested objects converted too."""
         return dict(msgspec.to_builtins(self))
 
 

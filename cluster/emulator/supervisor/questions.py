@@ -15,7 +15,10 @@ ANSWER_S: Final = 1.0
 def relay_question(
     operations: Operations, request: AskNodes
 ) -> Generator[None, None, dict[int, object]]:
-    """Ask each node with its own arguments. Return the answers that come in time, by node."""
+    """Ask the running nodes of the request at the same time, each with its own arguments.
+
+    Return the answers by node. A node that fails, or does not answer within `ANSWER_S`, is left out.
+    """
     waiting = {
         node: operations.asked(node, request.question, request.by_node[node])
         for node, process in operations.processes.items()

@@ -1,4 +1,9 @@
-"""The steps of a rolling restart: when one is needed, when it may begin, and which node may stop."""
+"""The steps of a rolling restart: when one is needed, when it may begin, and which node may stop.
+
+A *frame* is the status of the whole cluster, and each `part` of it is that of one node. A node is *healthy* if it
+follows the leader, can store entries and is not far behind. Its *lag* is the time that it needs to catch up. A *roll*
+is a rolling restart, and `by` names the scenario step that caused it, for the events.
+"""
 
 import contextlib
 import time
@@ -33,7 +38,7 @@ _GAIN: Final = 0.8
 _CATCH_UP_S_MAX: Final = 120.0
 """The wait begins anew whenever the lag has fallen to `_GAIN` of what it was, up to this time."""
 _NEW_NS: Final = 15_000_000_000
-"""Later the lag decides alone, because a node that trails steadily never ends its return."""
+"""After this uptime only the lag counts, because a node that trails steadily never finishes its catch-up."""
 POLL_S: Final = 0.05
 
 
@@ -58,7 +63,7 @@ class RollingRestarts:
         return lines + warnings
 
     def follow(self, request: FollowRoll) -> RollProgress:
-        """Return the progress of a caller's rolling restart, and note if it shall stop."""
+        """Answer a client that polls its rolling restart: return the progress, and note a request to stop."""
         progress = self._progress.get(request.caller) or RollProgress()
         progress.shall_stop |= request.stop
         return progress
@@ -79,7 +84,10 @@ class RollingRestarts:
 
     @contextlib.contextmanager
     def followed(self, caller: int) -> Iterator[RollProgress]:
-        """Yield the progress that `follow` gives to a caller. 0: nobody will ask."""
+        """Yield a new progress record. While the block runs, the client with the pid `caller` can poll it (`follow`).
+
+        A `caller` of 0 means that no client polls. If the caller already has a record, it keeps seeing that one.
+        """
         progress = RollProgress()
         if caller:
             self._progress.setdefault(caller, progress)
@@ -91,21 +99,27 @@ class RollingRestarts:
 
 
 def restart_again(dispatcher: Dispatcher, nodes: Collection[int], by: str) -> Operation:
-    """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
+    """Restart nodes one by one, to undo a failed rolling restart: first those that are down, then unhealthy ones.
+
+    Return the nodes that were not restarted, because other nodes are unhealthy.
+    """
     operations = dispatcher.operations
     processes = dispatcher.operations.processes
     healthy = (yield from operations.fresh_frame()).healthy()
-    left = sorted(
+    remaining = sorted(
         processes.keys() & nodes, key=lambda node: (processes[node].alive, node in healthy, node)
     )
-    while left and (yield from _may_restart(operations, left[0])):
+    while remaining and (yield from _may_restart(operations, remaining[0])):
         with contextlib.suppress(CommandError):  # the node's own event has the cause
-            yield from restart(dispatcher, left.pop(0), by)
-    return sorted(left)
+            yield from restart(dispatcher, remaining.pop(0), by)
+    return sorted(remaining)
 
 
 def _may_restart(operations: Operations, node: int) -> Operation[bool]:
-    """Tell whether a node is down, or all others are healthy. Wait for those that run."""
+    """Tell whether restarting a node is safe: it is down already, or all other nodes are healthy.
+
+    If all others run, give them time to become healthy.
+    """
     processes = operations.processes
     if node not in processes or not processes[node].alive:
         return True
@@ -120,7 +134,7 @@ def _may_restart(operations: Operations, node: int) -> Operation[bool]:
 
 
 def restart(dispatcher: Dispatcher, node: int, by: str, turn: str = "") -> Operation[None]:
-    """Restart one node for the step `by`."""
+    """Restart one node. `turn` is its place in a rolling restart, such as "2 of 5"."""
     name = dispatcher.operations.spec.names(node)
     yield from dispatcher.act(Act("restart", name, step=by, turn=turn))
 
@@ -134,28 +148,30 @@ def roll(
 ) -> Operation[list[str]]:
     """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
 
-    `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
-    no further node stops, and the error names the rest.
+    `before` is called with each node before it stops. Raises `CommandError`, which names the remaining nodes, if a
+    step fails or the user sets `progress.shall_stop`.
     """
-    left = set(nodes)
+    remaining = set(nodes)
     done: list[int] = []
     progress = progress or RollProgress()
     operations = dispatcher.operations
     names = operations.spec.names
     processes = operations.processes
-    spared = set((yield from operations.fresh_frame()).learners()) - left
+    # Learners do not vote, so we do not wait for those that are not restarted.
+    spared = set((yield from operations.fresh_frame()).learners()) - remaining
     try:
-        while (left := left & processes.keys()) and not progress.shall_stop:
+        while (remaining := remaining & processes.keys()) and not progress.shall_stop:
             leaders = (yield from operations.fresh_frame()).leaders()
             down = {
                 candidate
-                for candidate in left
+                for candidate in remaining
                 if candidate in processes and processes[candidate].state is not ProcessState.RUNNING
             }
             node = min(
-                left, key=lambda candidate: (candidate not in down, candidate in leaders, candidate)
+                remaining,
+                key=lambda candidate: (candidate not in down, candidate in leaders, candidate),
             )
-            total = len(done) + len(left)
+            total = len(done) + len(remaining)
             turn = f"{len(done) + 1} of {total}"
             if node not in down:
                 progress.step = f"{names(node)} is next ({turn}), when the others have caught up"
@@ -169,19 +185,19 @@ def roll(
             progress.share = len(done) / total
             before(node)
             yield from restart(dispatcher, node, by, turn)
-            left.remove(node)
+            remaining.remove(node)
             done.append(node)
-        if not left:
+        if not remaining:
             progress.step = "waiting until all nodes have caught up"
             yield from until_healthy(operations, spared=spared)
     except CommandError as error:
-        rest = f"; not restarted: {names.join(sorted(left), ', ')}" if left else ""
+        rest = f"; not restarted: {names.join(sorted(remaining), ', ')}" if remaining else ""
         raise CommandError(error.exit_code, f"{error}{rest}") from None
-    if left:
+    if remaining:
         when = f"after {', '.join(map(names, done))}" if done else "before the first node"
         raise OperationFailedError(
             f"the rolling restart has stopped {when}; to complete it: raftdeck node restart"
-            f" {names.join(sorted(left))} --rolling -c {operations.spec.name}"
+            f" {names.join(sorted(remaining))} --rolling -c {operations.spec.name}"
         )
     return [f"restarted one by one: {', '.join(map(names, done))}"]
 
@@ -189,11 +205,14 @@ def roll(
 def until_healthy(
     operations: Operations, but: int = 0, spared: Collection[int] = ()
 ) -> Operation[None]:
-    """Wait until all other nodes are healthy and have caught up in every group. Raises `UnavailableError`."""
-    began = gained_at = time.monotonic()
+    """Wait until all nodes except `but` and `spared` are healthy and have caught up in every group.
+
+    Raises `UnavailableError` if the lag has not shrunk for `HEALTHY_TIMEOUT_S`, or after `_CATCH_UP_S_MAX` in all.
+    """
+    began = last_progress_at = time.monotonic()
     trailing: set[tuple[int, int]] | None = None
-    """Group and node. Under load they are never all level at the same moment, so once is enough for each."""
-    worst_ms = 0
+    """The (group, node) pairs that have not caught up yet; None before the first poll."""
+    reference_lag_ms = 0
     while True:
         frame = yield from operations.fresh_frame()
         now = time.monotonic()
@@ -202,9 +221,11 @@ def until_healthy(
             for key, lag in _lags(operations, frame).items()
             if lag.node not in (but, *spared)
         }
-        names = _unhealthy(frame, but, *spared) or frame.names.join(frame.late_brokers(), ", ")
+        unready_names = _unhealthy(frame, but, *spared) or frame.names.join(
+            frame.late_brokers(), ", "
+        )
         # A node that has just started may not know its lag yet.
-        names = names or frame.names.join(
+        unready_names = unready_names or frame.names.join(
             [
                 part.node
                 for part in frame.nodes
@@ -212,32 +233,39 @@ def until_healthy(
             ],
             ", ",
         )
+        # Under load, the nodes are never all caught up at the same moment. So once all are healthy, a pair that has
+        # caught up counts again only if it lags too much to lead.
         trailing = {
             key
             for key, lag in lags.items()
-            if names or trailing is None or key in trailing or not lag.can_lead
+            if unready_names or trailing is None or key in trailing or not lag.can_lead
         }
-        if not (names or trailing):
+        if not (unready_names or trailing):
             return
         lag_ms = max((lag.ms for lag in lags.values()), default=0)
-        if lag_ms < _GAIN * worst_ms:
-            gained_at = now
-            worst_ms = lag_ms
-        worst_ms = max(worst_ms, lag_ms)
-        if now > min(gained_at + HEALTHY_TIMEOUT_S, began + _CATCH_UP_S_MAX):
-            names = names or ", ".join(
+        # A clear fall of the lag is progress, and restarts the timeout.
+        if lag_ms < _GAIN * reference_lag_ms:
+            last_progress_at = now
+            reference_lag_ms = lag_ms
+        reference_lag_ms = max(reference_lag_ms, lag_ms)
+        if now > min(last_progress_at + HEALTHY_TIMEOUT_S, began + _CATCH_UP_S_MAX):
+            unready_names = unready_names or ", ".join(
                 sorted({f"{frame.names(lag.node)} ({lag})" for lag in lags.values()})
             )
-            raise UnavailableError(f"not healthy after {now - began:.0f} s: {names}")
+            raise UnavailableError(f"not healthy after {now - began:.0f} s: {unready_names}")
         yield from sleep(POLL_S)
 
 
 def _is_new(part: NodeFrame) -> bool:
+    """Tell whether a node has started within `_NEW_NS`, and is still catching up."""
     return bool(part.returning and part.snapshot and part.snapshot.uptime_ns < _NEW_NS)
 
 
 def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], LagSnapshot]:
-    """Return who has not caught up, by group and node. A frame lacks the groups of logs."""
+    """Return the lag of each node that has not caught up, by group and node.
+
+    The groups come from the observer, because a frame leaves out those of the distributed logs.
+    """
     rows = (
         row
         for part in frame.nodes
@@ -250,7 +278,10 @@ def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], 
 
 
 def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
-    """Raise `UnavailableError` if a node is down that the restart would not start. Return warnings."""
+    """Check that a rolling restart of `nodes` can begin, and return warnings for the user.
+
+    Raises `UnavailableError` if a voter outside `nodes` is down or frozen.
+    """
     down = [part.node for part in frame.nodes if part.process.state is not ProcessState.RUNNING]
     if names := frame.names.join(
         [node for node in down if node not in (*nodes, *frame.learners())], ", "
@@ -268,26 +299,30 @@ def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
 
 
 def restart_reasons(old: ClusterSpec, new: ClusterSpec) -> list[str]:
-    """Name the differences that a running node cannot take over."""
+    """Name the changed settings that a running node cannot apply, so that it must restart."""
     fixed = fixed_changes(old.wal, new.wal) + (["engine"] if old.engine != new.engine else [])
     return fixed + ([KNOBS["power_loss"].label] if old.power_loss != new.power_loss else [])
 
 
 def check_restart(frame: ClusterFrame, fixed: list[str], *, is_confirmed: bool) -> None:
-    """Raise `CommandError` unless a rolling restart is confirmed and possible."""
+    """Raise `CommandError` unless a rolling restart is confirmed and the nodes are healthy.
+
+    `fixed` names the settings that need the restart. A change of the engine alone needs no confirmation.
+    """
     if not is_confirmed and fixed != ["engine"]:
         raise UsageError(
             f"a running log cannot change {', '.join(fixed)}; to restart the nodes one by one, add --restart"
             " (in Python: restart=True)"
         )
-    absent = [
+    down_learners = [
         part.node
         for part in frame.nodes
         if part.node in frame.learners() and not part.process.state.alive
     ]
-    spared = [] if "engine" in fixed else absent
+    # A learner may stay down, except for a new engine: that change is complete only when every node runs it.
+    spared = [] if "engine" in fixed else down_learners
     running = [part.node for part in frame.nodes if part.process.state is ProcessState.RUNNING]
-    # If the leader has just died, the others need only time.
+    # Name the nodes that do not run, if any. After the death of a leader, the others are unhealthy only for a moment.
     if names := _unhealthy(frame, *spared, *running) or _unhealthy(frame, *spared):
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
@@ -301,8 +336,12 @@ def _needs_repair(frame: ClusterFrame) -> bool:
 
 
 def _unhealthy(frame: ClusterFrame, *but: int) -> str:
-    is_judged = has_roles(frame) or frame.kind.is_polled
-    healthy = frame.healthy() if is_judged else [part.node for part in frame.nodes if part.fresh]
+    """Return the names of the unhealthy nodes except `but`, each with its lag, as one text; "" if there are none."""
+    reports_health = has_roles(frame) or frame.kind.is_polled
+    # A node that reports neither a role nor its readiness counts as healthy while it answers.
+    healthy = (
+        frame.healthy() if reports_health else [part.node for part in frame.nodes if part.fresh]
+    )
     lags = {
         part.node: lag_text(frame, part.node)
         for part in frame.nodes
@@ -312,5 +351,5 @@ def _unhealthy(frame: ClusterFrame, *but: int) -> str:
 
 
 def is_recovering(frame: ClusterFrame) -> bool:
-    """Tell whether some nodes are unhealthy, and need only time."""
+    """Tell whether some nodes are unhealthy, but should recover by themselves: all run, and no link is cut."""
     return bool(_unhealthy(frame)) and not _needs_repair(frame)

@@ -1,4 +1,8 @@
-"""Passes each request of `cluster.emulator.supervisor.protocol` to the part of the supervisor that serves it."""
+"""Passes each request of `cluster.emulator.supervisor.protocol` to the part of the supervisor that serves it.
+
+An *operation* is a generator that yields while it waits. The *load* is the cluster's own writer, and a *knob* is a
+setting that can change while the cluster runs.
+"""
 
 import os
 from collections.abc import Generator, Sequence
@@ -118,38 +122,44 @@ class RequestRouter:
                 assert_never(request)
 
     def _act(self, request: protocol.Act) -> Generator[None, None, ActionResult]:
+        """Apply a fault or another action, and record it as a command line for a replay."""
         unix_ms = cluster_time.unix_ms()
         result = yield from self.dispatcher.act(request, self.rolls.restart)
         verb = ACTIONS_BY_NAME[request.action]
-        if verb.word != "show":
+        if verb.word != "show":  # "show" changes nothing
             line = verb.line(request.selector, verb.checked(request.options))
             nodes = self.operations.spec.names.join(result.nodes)
-            seed = request.seed and request.seed % (1 << 63)  # the range of SQLite
+            seed = request.seed and request.seed % (1 << 63)  # fits SQLite's integers
             self.publisher.note(RecordedCommand(unix_ms, line, nodes, result.fault, seed))
         return result
 
     def _end_fault(self, request: protocol.EndFault) -> Generator[None, None, str]:
+        """End a fault, and record that for a replay. Return a line with the evidence of its effect."""
         unix_ms = cluster_time.unix_ms()
-        proof = yield from self.faults.end(request.number)
+        evidence = yield from self.faults.end(request.number)
         self.publisher.note(RecordedCommand(unix_ms, fault=request.number))
-        return proof
+        return evidence
 
     def _add_nodes(self, request: protocol.AddNodes) -> Generator[None, None, tuple[int, ...]]:
+        """Add nodes to the cluster, and return their numbers. Refuse if this kind of node cannot be added."""
         spec = self.operations.spec
         if why := spec.kind.lacks_verb("add"):
             raise UnsupportedFaultError(f"node add: {why}")
         unix_ms = cluster_time.unix_ms()
         joining = Joining(request.count, request.learner, request.region)
         added = yield from self.members.join(joining, logs=request.logs, step=request.step)
-        if joining.learner or joining.region:  # the knob `nodes` records the other cases
+        # A plain addition needs no command in the recording, because it shows as a change of the knob `nodes`.
+        if joining.learner or joining.region:
             self.publisher.note(RecordedCommand(unix_ms, str(joining), spec.names.join(added)))
         return added
 
     def _tune(self, request: protocol.Tune) -> Generator[None, None, Knobs]:
+        """Change knobs for a user. During a sweep, only switching the load off is allowed, and stops the sweep."""
         self.sweeper.give_way(read_changes(request.options, self.operations.spec.kind))
         return (yield from self.tuning.tune(request))
 
     def _steer_load(self, report: protocol.ReportLoad) -> protocol.LoadOrders:
+        """Take a report of the load, and reply with its next orders: the knobs, the epoch and the writes to time."""
         self.load.take(report, self.tuning.knobs)
         if report.stop:
             self.tuning.stop_load(report.stop)
@@ -173,6 +183,7 @@ class RequestRouter:
 
 
 def _may_change_cluster(request: protocol.AnyRequest) -> bool:
+    """Tell whether a request counts for `Greeting.changes`. A `Tune` without options only reads the knobs."""
     match request:
         case protocol.Act() | protocol.AddNodes() | protocol.EndFault() | protocol.StartSweep():
             return True

@@ -28,7 +28,10 @@ class Sockets:
         self._admission: Admission | None = None
 
     def bind(self, count_nodes: Callable[[], int]) -> None:
-        """Listen on both sockets. Connections are refused before they use the descriptors that the nodes need."""
+        """Listen on both sockets.
+
+        New connections are refused before they use up the file descriptors that we need for `count_nodes()` nodes.
+        """
         self.control.set(zmq.ROUTER_MANDATORY, 1)  # a failed send raises an error
         listeners = (
             (self.control, control_path(self._run_dir)),
@@ -37,9 +40,10 @@ class Sockets:
         for socket, path in listeners:
             socket.set(zmq.LINGER, LINGER_MS)
             socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
-            socket.set(zmq.SNDHWM, 64)
+            socket.set(zmq.SNDHWM, 64)  # the most messages that queue up for one slow client
             socket.bind(f"ipc://{path}")
             self.poller.register(socket, zmq.POLLIN)
+        # `CLIENTS_SHARE` is the fraction of the descriptor limit at which a socket stops accepting.
         guarded = [(socket, path, CLIENTS_SHARE) for socket, path in listeners]
         self._admission = Admission(self.context, guarded, say, lambda: of_node(count_nodes()))
 

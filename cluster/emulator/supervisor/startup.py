@@ -1,4 +1,8 @@
-"""The steps with which the supervisor's process begins: its arguments, directories, locks, output and signals."""
+"""The steps with which the supervisor's process begins: its arguments, directories, locks, output and signals.
+
+The *launcher* is the program that starts the supervisor. The *run directory* has the sockets of a running cluster, and
+the *data directory* has what outlasts a run.
+"""
 
 import argparse
 import contextlib
@@ -56,15 +60,16 @@ def parse_arguments(arguments: list[str] | None) -> argparse.Namespace:
 def read_spec(name: str, data_dir: Path) -> ClusterSpec:
     """Read the specification from a file, or from standard input if the name is "-"."""
     if name == "-":
+        # The extra byte lets `from_json` notice an input that is too long.
         return ClusterSpec.from_json(sys.stdin.buffer.read(SPEC_BYTES_MAX + 1), data_dir)
     return ClusterSpec.from_json(Path(name).read_bytes(), data_dir)
 
 
 @contextlib.contextmanager
 def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec]:
-    """Lock and prepare both directories, and yield the stored specification. Afterwards only the data is left.
+    """Lock and prepare both directories, and yield the stored specification. On exit, remove the run files.
 
-    The lock in the run directory says that the cluster's name is in use, the other that its data is.
+    The lock on the run directory reserves the cluster's name, and the lock in the data directory reserves its data.
     """
     make_private(run_dir.parent)
     make_private(run_dir)
@@ -75,7 +80,7 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
         take_lock(stack, run_dir, holder, f"cluster {spec.name!r} is already running")
         await_predecessor(run_dir)
         stack.callback(remove_run_files, run_dir, keep=frozenset({LOCK_FILE}))
-        remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))
+        remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))  # those of an earlier run
         with contextlib.suppress(OSError):  # on a full disk, each process takes the wall clock
             cluster_time.publish(run_dir)
         make_data_dir(spec.data_dir)
@@ -86,7 +91,7 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
 
 
 def check_descriptors(spec: ClusterSpec, nodes: int) -> None:
-    """Raise the limit of descriptors. Refuse so many nodes if they could accept no client within it."""
+    """Increase the limit of open files, and check that it lets each of `nodes` Raft nodes accept clients."""
     limit = raise_descriptor_limit()
     needed = descriptors.of_node(nodes, spec.engine, spec.groups) + descriptors.NODE_SPARE
     if spec.kind.runs_raft and limit < needed:
@@ -105,7 +110,10 @@ def make_data_dir(data_dir: Path) -> None:
 
 
 def take_lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint: str) -> None:
-    """Hold a lock until `stack` ends. If it is taken, the error names its holder."""
+    """Hold the lock at `path` until `stack` closes, and store `holder` as its owner.
+
+    If another process has it, raise `UnfitEnvironmentError` with `complaint`, that process, and how to stop it.
+    """
     is_run_dir = str(path) == holder.run_dir
     lock = FileLock(path, directory=is_run_dir)
     try:
@@ -123,7 +131,7 @@ def take_lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint
 
 
 def redirect_output(path: Path) -> None:
-    """Write into a file from now on, because the terminal may be closed."""
+    """Send standard output and standard error to a file from now on, because the terminal may be closed."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND | os.O_CLOEXEC
     descriptor = os.open(path, flags, 0o600)
     os.dup2(descriptor, 1)
@@ -132,7 +140,7 @@ def redirect_output(path: Path) -> None:
 
 
 def reset_signals() -> None:
-    """Undo the launcher's settings before the first child inherits them.
+    """Undo the signal settings that we inherited from the launcher, before the first child inherits them.
 
     With a blocked SIGTERM, a node cannot stop cleanly. With an ignored SIGCHLD, the kernel drops exit codes.
     """
@@ -145,16 +153,15 @@ def catch_signals() -> int:
     read_end, write_end = nonblocking_pipe()
     signal.set_wakeup_fd(write_end)
     for number in (*STOP_SIGNALS, signal.SIGCHLD):
-        signal.signal(number, lambda *_: None)
-    signal.siginterrupt(
-        signal.SIGCHLD, False
-    )  # it is frequent, and not every library repeats a call
+        signal.signal(number, lambda *_: None)  # only a signal with a handler reaches the pipe
+    # Restart the system calls that SIGCHLD interrupts: it is frequent, and not every library retries them.
+    signal.siginterrupt(signal.SIGCHLD, False)
     return read_end
 
 
 def report(descriptor: int | None, document: dict[str, Any]) -> None:
     """Report to the launcher how the start went: one line of JSON, then end of file."""
     if descriptor is not None:
-        with contextlib.suppress(BrokenPipeError):  # it did not wait
+        with contextlib.suppress(BrokenPipeError):  # the launcher did not wait
             os.write(descriptor, json.dumps(document).encode() + b"\n")
         os.close(descriptor)

@@ -1,4 +1,8 @@
-"""Finds out when a cluster must stop: after a signal, the end of its launcher, or the loss of its files."""
+"""Finds out when a cluster must stop: after a signal, the end of its launcher, or the loss of its files.
+
+The *launcher* is the program that started the supervisor. It holds the other end of the *lifeline*, so that descriptor
+reaches end of file when the launcher ends.
+"""
 
 import os
 import signal
@@ -35,13 +39,16 @@ class StopCauses:
         return {self._signal_pipe, self._lifeline}
 
     def read_signals(self, ready: Container[object]) -> set[int]:
-        """Return the numbers of all signals that have arrived, SIGCHLD among them."""
+        """Return the numbers of all signals that have arrived, SIGCHLD among them. `ready` is the poller's result."""
         if self._signal_pipe not in ready:
             return set()
-        return set(os.read(self._signal_pipe, 1 << 16))
+        return set(os.read(self._signal_pipe, 1 << 16))  # each signal is one byte
 
     def check_signals(self, signals: set[int]) -> str:
-        """Check for a signal to stop. `down` writes its reason into a file before it sends one."""
+        """Return the reason to stop if a stop signal has arrived.
+
+        `raftdeck down` writes its reason into a file before it sends the signal. Without that file, name the signal.
+        """
         if not (stops := signals & STOP_SIGNALS):
             return ""
         try:
@@ -51,15 +58,18 @@ class StopCauses:
         return reason or f"it got {signal.Signals(min(stops)).name}"
 
     def check_lifeline(self, ready: Container[object]) -> str:
-        """Check for end of file on the lifeline. A byte on it detaches the cluster (`LocalCluster.detach`)."""
+        """Return a reason to stop if the launcher has ended.
+
+        If the launcher sends a byte instead (`LocalCluster.detach`), the cluster runs on without it.
+        """
         lifeline = self._lifeline
         if lifeline is None or lifeline not in ready:
             return ""
-        self._lifeline = None
+        self._lifeline = None  # in both cases, there is nothing more to wait for
         return "" if os.read(lifeline, 1) else "the program that started it has ended"
 
     def check_files(self, processes: Mapping[int, NodeProcess]) -> str:
-        """Check that commands can still find and reach the cluster."""
+        """Return a reason to stop if files were removed that commands need to find and reach the cluster."""
         if not any(path.exists() for path in self._locks):
             return "its data directory and its run directory were removed"
         if loss := self._run_files.loss(processes):

@@ -58,7 +58,11 @@ class Supervision:
         """Prepare for the first start of a node. Raises `CommandError`."""
 
     def follow_network(self, spec: ClusterSpec) -> None:
-        """Publish the hardware and the learners, before the nodes start and after each change. Raises OSError."""
+        """Write the emulated hardware and the learners to the run directory. Raises OSError.
+
+        Called before the nodes start, and after each change. When network emulation begins, warn of traffic that it
+        misses.
+        """
         mark_learners(self._run_dir, spec.learners)
         has_network = spec.hardware.has_network
         write_network(self._run_dir, texts_of(spec) if spec.hardware else None)
@@ -69,7 +73,7 @@ class Supervision:
 
     def unmetered_traffic(self) -> str:
         """Return a warning about traffic that the emulated network does not count; "" if it counts all."""
-        if self._spec.guests:
+        if self._spec.guests:  # the nodes are a user's program
             return "the emulated network leaves out messages to services such as lin-kv"
         if self._spec.apis:
             return "for the clients of a gateway, the emulated NIC counts raftdeck's own encoding of their requests"
@@ -118,5 +122,5 @@ class Supervision:
         return "only a real server may exit on purpose"
 
     def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
-        """Return those of the nodes that may only be stopped when the others have ended."""
+        """Return those of `nodes` that must stop after the others. `look` returns the newest status of the cluster."""
         return []

@@ -1,4 +1,7 @@
-"""Follows a sweep from the program that has asked for it. `cluster.emulator.supervisor.sweeper` runs it."""
+"""Follows a sweep from the program that has asked for it. `cluster.emulator.supervisor.sweeper` runs it.
+
+A *sweep* measures the cluster at several values of one setting, and then restores the settings.
+"""
 
 import time
 from collections.abc import Callable
@@ -15,7 +18,10 @@ POLL_S: Final = 0.25
 def run_sweep(
     control: Control, begin: Callable[[], Sweep], watch: Callable[[Sweep], object]
 ) -> Sweep:
-    """Start a sweep and wait for its end. An exception here, such as Ctrl-C, stops it."""
+    """Start a sweep with `begin`, call `watch` with each update, and return the ended sweep.
+
+    An exception in this program, such as Ctrl-C, stops the sweep. Raises `CommandError` if it is refused or incomplete.
+    """
     try:
         sweep = _follow(control, begin(), watch)
     except CommandError:
@@ -29,12 +35,16 @@ def run_sweep(
 
 
 def stop_sweep(control: Control) -> Sweep | None:
-    """Stop the running sweep, and wait until the settings are back. Raises `CommandError`."""
+    """Stop the running sweep, and wait until it has restored the settings. Return the newest sweep, if any.
+
+    Raises `CommandError`.
+    """
     sweep = control.request(StopSweep())
     return sweep and _follow(control, sweep, lambda _: None)
 
 
 def _follow(control: Control, sweep: Sweep, watch: Callable[[Sweep], object]) -> Sweep:
+    """Poll a sweep until it has ended, and call `watch` whenever it has changed. Return its final state."""
     while sweep.state != "ended":
         time.sleep(POLL_S)
         newer = control.request(GetSweep(sweep.number))

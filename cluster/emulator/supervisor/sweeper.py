@@ -1,11 +1,14 @@
 """Runs a sweep: turns one knob through some values, measures the cluster's own load at each, and turns it back.
 
-Theory of operation. The values take turns (3 5 7 3 5 7 …), so a machine that slows down affects them all. In a turn
-the load settles, and then runs for exactly the window that its own figures cover. The turn of a timer also
-freezes the leader (`cluster.emulator.supervisor.failover`). On emulated hardware, answers come in bursts, so a turn
-averages several windows until its rate is steady.
+A *knob* is a setting that can change while the cluster runs; its `part` is its category. A *turn* is one measurement
+at one value. A *frame* is the status of the cluster; its metrics of the load cover the last *window* (`LOAD_WINDOW_S`).
 
-The sweep lives in the supervisor. So the settings return whatever becomes of the program that asked for it, and
+Theory of operation. The values alternate (3 5 7 3 5 7 …), so a machine that slows down affects them all. In a turn
+the load settles, and then runs for exactly one window. The turn of a timer also freezes the leader
+(`cluster.emulator.supervisor.failover`). On emulated hardware, answers come in bursts, so a turn averages several
+windows until its rate is steady.
+
+The sweep lives in the supervisor. So the settings are restored even if the program that asked for it dies, and
 every screen and recording has the same curve.
 """
 
@@ -80,10 +83,11 @@ class Sweeper:
         self._running: Operation | None = None
         self._shall_stop = False
         self._keeps_load_off = False
+        """Whether the user has switched the load off during the sweep, so that restoring must not switch it on."""
         self._final_revision: int | None = None
         """The revision of the knobs when the newest sweep ended."""
         self._troubles: set[str] = set()
-        """The faults that stood when the sweep began."""
+        """The active faults and the halted voters when the sweep began."""
         self._added: set[int] = set()
         """The nodes that this sweep has added, and whose files it deletes when they have left."""
 
@@ -95,8 +99,8 @@ class Sweeper:
         return None
 
     def step(self) -> None:
-        """Go on with the sweep. Called once per turn of the supervisor."""
-        if self._running is not None and next(self._running, True):
+        """Advance the running sweep, if any. Called in each iteration of the supervisor's loop."""
+        if self._running is not None and next(self._running, True):  # True: it has ended
             self._running = None
             self._final_revision = self._tuner.revision
 
@@ -155,6 +159,7 @@ class Sweeper:
         self._sweeps[-1] = replace(self._sweeps[-1], **fields)
 
     def _run(self, sweep: Sweep) -> Operation[None]:
+        """Take all turns, then restore the knobs, also after an error. The sweep's `problem` gets the errors."""
         problems = []
         try:
             self._troubles = _troubles((yield from self._operations.fresh_frame()))
@@ -169,7 +174,10 @@ class Sweeper:
         self._update(state="ended", problem="; ".join(problems))
 
     def _tune(self, changes: Changes) -> Operation[None]:
-        """New members need the writes of all earlier turns, which would take minutes through a slow NIC."""
+        """Change knobs. If that adds nodes on an emulated disk or NIC, add them first, without load or hardware limits.
+
+        New members need the writes of all earlier turns, which would take minutes through a slow NIC.
+        """
         knobs = self._tuner.knobs if "nodes" in changes else None
         if knobs and (knobs.disk or knobs.nic) and int(changes["nodes"]) > knobs.nodes:
             yield from self._apply({"load": False})
@@ -178,13 +186,17 @@ class Sweeper:
         yield from self._apply(changes)
 
     def _apply(self, changes: Changes) -> Operation[None]:
-        """The user has confirmed every value, and the earlier ones were in force."""
+        """Change knobs, and delete the files of nodes that this sweep has added and has now removed.
+
+        Unsafe values and restarts count as confirmed: `start` has checked the sweep's values, and all others were in
+        force before.
+        """
         if not changes:
             return
         processes = self._operations.processes
         before = set(processes)
         request = Tune(changes, unsafe=True, restart=True, step=SWEEP_STEP)
-        # Nodes that a very short timeout keeps busy with elections answer late.
+        # Nodes that a very short timeout keeps busy with elections answer late, so a change of timers is retried.
         has_timers = any(KNOBS[name].part == "timers" for name in changes)
         deadline = time.monotonic() + TIMERS_TIMEOUT_S
         while True:
@@ -204,9 +216,13 @@ class Sweeper:
             yield
 
     def _changed(self, sweep: Sweep) -> dict[str, Value]:
-        """Return the earlier values of the knobs that differ now. A `node add` meanwhile is not undone."""
+        """Return the changes that would restore the knobs to their values from before the sweep.
+
+        The number of nodes is restored only if it is the swept knob, so that a `node add` by the user stays.
+        """
         first = replace(sweep.knobs, load=False) if self._keeps_load_off else sweep.knobs
-        if KNOBS[sweep.knob].part != "hardware":  # the text names the places of new members
+        # Keep the current `regions`, because that text also places the members that have joined.
+        if KNOBS[sweep.knob].part != "hardware":
             first = replace(first, regions=self._tuner.knobs.regions)
         changes = changes_to(first, self._tuner.knobs).items()
         return {
@@ -216,35 +232,41 @@ class Sweeper:
         }
 
     def _take_timer_turn(self, sweep: Sweep, value: Value) -> Operation:
-        """With a very short timeout no write may succeed. That is a result, so only the first turn waits for one."""
+        """Measure one value of a Raft timer: the load, the elections, and the time to replace a frozen leader.
+
+        With a very short timeout, every write may fail. That is a valid result, so only the first turn waits for a
+        write.
+        """
         if not self._sweeps[-1].turns:
             yield from self._tune({"load": True})
             yield from self._until_writing(self._tuner.knobs)
+        # Fit the other timers to this value, starting from those before the sweep.
         timers = following(timers_of(sweep.knobs), {sweep.knob: value})
-        # Stretching would replace the values that the sweep compares.
+        # With `stretch`, busy nodes would lengthen the timeouts that the sweep compares.
         yield from self._tune({**timers._asdict(), "stretch": False, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
         frames = yield from self._watch(knobs, SETTLE_S + LOAD_WINDOW_S)
         gap_ms = yield from leaderless_ms(self._operations, lambda node: self._poll(knobs, node))
-        yield from self._poll(knobs)
+        yield from self._poll(knobs)  # raises if something has disturbed the measurement
         turn = _turn_of(value, frames)
         return replace(turn, leaderless_ms=gap_ms, elections_per_min=elections_per_min(frames))
 
     def _take_turn(self, sweep: Sweep, value: Value) -> Operation:
-        yield from self._poll(self._tuner.knobs)
+        """Set the swept knob to `value`, let the load settle, and return the measurement as a `SweepTurn`."""
+        yield from self._poll(self._tuner.knobs)  # raises if the sweep must end
         if KNOBS[sweep.knob].part == "timers":
             return (yield from self._take_timer_turn(sweep, value))
         if self._tuner.knobs.is_poisson:
             yield from self._drain()
-        # A preset of the log also turns other knobs, which must not stay for the next value.
-        # Hardware returns as a whole, because timers and round trips depend on the swept value.
-        others = self._changed(sweep).items()
-        staying = ("load",) if KNOBS[sweep.knob].part == "hardware" else ("load", sweep.knob)
+        # First undo the side effects of the last value: a preset of the log, for example, also turns other knobs.
+        # A hardware knob is itself restored too, because timers and round trips depend on its value.
+        earlier_values = self._changed(sweep).items()
+        not_restored = ("load",) if KNOBS[sweep.knob].part == "hardware" else ("load", sweep.knob)
         yield from self._tune(
             {
                 name: earlier
-                for name, earlier in others
-                if name not in staying and not KNOBS[name].needs_restart
+                for name, earlier in earlier_values
+                if name not in not_restored and not KNOBS[name].needs_restart
             }
         )
         yield from self._tune({"load": True, sweep.knob: value})
@@ -252,14 +274,15 @@ class Sweeper:
         yield from self._until_writing(knobs)
         yield from self._watch(knobs, SETTLE_S)
         frame = yield from self._poll(knobs)
-        if frame.load and (longer_s := (frame.load.p50_ms or 0) / 1000) > POLL_S:
-            yield from self._watch(knobs, min(longer_s, SETTLE_S_MAX))
+        # Wait for one more write latency, so that writes from before the change are not counted.
+        if frame.load and (latency_s := (frame.load.p50_ms or 0) / 1000) > POLL_S:
+            yield from self._watch(knobs, min(latency_s, SETTLE_S_MAX))
         if frame.emulation is not None:
             return (yield from self._measure_steadily(value, knobs))
         return _turn_of(value, (yield from self._watch(knobs, LOAD_WINDOW_S)))
 
     def _drain(self) -> Operation[None]:
-        """Switch the load off, so that a turn does not inherit the queue of an overload."""
+        """Switch the load off and wait for its pending requests, so that a turn does not inherit a backlog."""
         yield from self._tune({"load": False})
         deadline = time.monotonic() + WRITES_TIMEOUT_S
         while time.monotonic() < deadline:
@@ -269,9 +292,14 @@ class Sweeper:
             yield from sleep(POLL_S / 2)
 
     def _measure_steadily(self, value: Value, knobs: Knobs) -> Operation:
-        """Measure two halves of at least three latencies each, and go on while their rates differ."""
+        """Measure a turn on emulated hardware, where answers come in bursts.
+
+        Measure one period (a *half*) after another, until the last two have nearly the same write rate or `HALVES_MAX`
+        are done. Return the average of those two.
+        """
         last = (yield from self._watch(knobs, LOAD_WINDOW_S))[-1]
         assert last.load is not None, "the sweep has switched the load on"
+        # A half should cover three write latencies. If writes are sent but none has finished, assume the longest.
         latency_s = (
             (last.load.p50_ms or 1000 * SETTLE_S_MAX) / 1000 if knobs.read_percent < 100 else 0
         )
@@ -282,14 +310,16 @@ class Sweeper:
             older = newer
             newer = yield from self._watch(knobs, half_s)
             low, high = sorted(_averaged(half).writes_per_s for half in (older, newer))
-            # Poisson arrivals vary by more than that by themselves.
+            # Poisson arrivals vary by more than `STEADY` by themselves, so there it is enough to reach the set rate.
             keeps_up = knobs.is_poisson and reaches_rate(newer[-1])
+            # The rate is not steady if a node was still catching up when the older half began.
             is_steady = (keeps_up or high <= STEADY * low) and not any(
                 part.returning for part in older[0].nodes
             )
             if is_steady:
                 break
         frames = older + newer
+        # `_turn_of` reads the metrics of the load from the last frame, so put the average there.
         turn = _turn_of(value, [*frames[:-1], replace(frames[-1], load=_averaged(frames))])
         emulation = frames[-1].emulation
         allowed = emulation.allowed_bytes_per_s if emulation else None
@@ -298,20 +328,21 @@ class Sweeper:
     def _until_writing(self, knobs: Knobs) -> Operation[None]:
         """Wait until new writes are acknowledged, or new reads are answered."""
         deadline = time.monotonic() + WRITES_TIMEOUT_S
-        acked = None
+        answered_before = None
         while True:
             frame = yield from self._poll(knobs)
+            # Skip frames in which the load still checks its keys, or finishes requests of the earlier settings.
             if (load := frame.load) and not (load.is_auditing or load.is_finishing):
-                if acked is not None and load.acked + load.reads > acked:
+                if answered_before is not None and load.acked + load.reads > answered_before:
                     return
-                acked = load.acked + load.reads
+                answered_before = load.acked + load.reads
             if time.monotonic() > deadline:
                 why = load.problem if load and load.problem else "see: raftdeck status"
                 raise UnavailableError(f"no write succeeded for {WRITES_TIMEOUT_S:.0f} s; {why}")
             yield from sleep(POLL_S / 2)
 
     def _watch(self, knobs: Knobs, seconds: float) -> Operation[list[ClusterFrame]]:
-        """Return the frames of some time."""
+        """Poll the cluster for `seconds`, and return the frames. Raises `CommandError` as `_poll` does."""
         end = time.monotonic() + seconds
         frames = []
         while (left_s := end - time.monotonic()) > 0:
@@ -320,7 +351,10 @@ class Sweeper:
         return frames
 
     def _poll(self, knobs: Knobs, frozen: int | None = None) -> Operation[ClusterFrame]:
-        """Return a frame. Raises `CommandError` if something else than the sweep has changed the cluster."""
+        """Return a fresh frame. Raises `CommandError` if the sweep was stopped, or something else changed the cluster.
+
+        `knobs` are the values that the sweep expects, and `frozen` is a node that the sweep itself has frozen.
+        """
         frame = yield from self._operations.fresh_frame()
         if self._shall_stop:
             raise OperationFailedError(STOPPED)
@@ -328,40 +362,40 @@ class Sweeper:
             raise OperationFailedError(f"the load has stopped: {frame.load.problem}")
         if change := describe_change(knobs, self._tuner.knobs):
             raise OperationFailedError(f"the cluster was changed meanwhile ({change})")
-        own = {f"{frame.names(frozen)} {ProcessState.FROZEN.value}"} if frozen else set()
-        if changed := _troubles(frame) ^ (self._troubles | own):
+        own_freeze = {f"{frame.names(frozen)} {ProcessState.FROZEN.value}"} if frozen else set()
+        if changed := _troubles(frame) ^ (self._troubles | own_freeze):
             raise OperationFailedError(f"a fault began or ended ({min(changed)})")
         return frame
 
     def _restore(self, sweep: Sweep) -> Operation:
-        """Turn the knobs back. Return why some have not returned; empty if all have."""
+        """Restore the knobs, with retries for `RESTORE_TIMEOUT_S`. Return what went wrong; "" if nothing did."""
         deadline = time.monotonic() + RESTORE_TIMEOUT_S
-        late = ""
+        pending_problem = ""
         while changes := self._changed(sweep):
-            # The quick ones go first, so that a sick node cannot leave the cluster without syncs.
-            part = quick = {
+            # Slow changes need healthy nodes. The quick ones go first, so that an unhealthy node cannot keep syncs off.
+            batch = quick = {
                 name: value for name, value in changes.items() if not KNOBS[name].takes_long
             }
             try:
-                for part in quick, {name: changes[name] for name in changes.keys() - quick.keys()}:
-                    yield from self._tune(part)
+                for batch in quick, {name: changes[name] for name in changes.keys() - quick.keys()}:
+                    yield from self._tune(batch)
             except CommandError as error:
-                if self._changed(sweep).keys().isdisjoint(part):  # accepted, but not in force
-                    late = f"settings are still returning ({error})"
-                if time.monotonic() > deadline and (left := self._changed(sweep)):
+                if self._changed(sweep).keys().isdisjoint(batch):  # accepted, but not in force
+                    pending_problem = f"settings are still returning ({error})"
+                if time.monotonic() > deadline and (unrestored := self._changed(sweep)):
                     options = (
-                        f"{KNOBS[name].flag} {KNOBS[name].show(left[name]).replace(' ', '')}"
-                        for name in left
+                        f"{KNOBS[name].flag} {KNOBS[name].show(unrestored[name]).replace(' ', '')}"
+                        for name in unrestored
                     )
                     return f"settings have not returned ({error}); later, run: raftdeck tune {' '.join(options)}"
                 yield from sleep(1)
             else:
                 break
-        return late
+        return pending_problem
 
 
 def _troubles(frame: ClusterFrame) -> set[str]:
-    """Name the faults that stand, and the voters that do not run."""
+    """Name the active faults, and the voters that do not run."""
     halted = (
         f"{frame.names(part.node)} {part.process.state.value}"
         for part in frame.nodes
@@ -371,7 +405,10 @@ def _troubles(frame: ClusterFrame) -> set[str]:
 
 
 def _averaged(frames: list[ClusterFrame]) -> LoadFigures:
-    """Average overlapping windows. Then a burst of answers at the edge of one hardly counts."""
+    """Return the load's metrics of the last frame, with the rates and latencies averaged over all frames.
+
+    The frames' windows overlap, so a burst of answers at the edge of one hardly counts.
+    """
     loads = [frame.load for frame in frames if frame.load]
     means: dict[str, Any] = {}
     for name in ("writes_per_s", "bytes_per_s", "reads_per_s", "stale_per_s", "p50_ms", "p99_ms"):
@@ -381,18 +418,22 @@ def _averaged(frames: list[ClusterFrame]) -> LoadFigures:
 
 
 def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
+    """Sum up the frames of one turn. The load's rates and latencies come from the last frame."""
     load = frames[-1].load
     assert load is not None
-    batches = [batch for batch in map(entries_per_fsync, frames) if batch is not None]
+    batch_sizes = [batch for batch in map(entries_per_fsync, frames) if batch is not None]
     amplified = amplification(map(figures_of, frames))
     reads = reading_load(frames[-1])
-    prepared = sum(figures_of(frame).prepared_bytes_per_s for frame in frames) / len(frames)
+    prepared_bytes_per_s = sum(figures_of(frame).prepared_bytes_per_s for frame in frames) / len(
+        frames
+    )
     return SweepTurn(
         value=value,
         writes_per_s=load.writes_per_s,
         p50_ms=load.p50_ms,
         p99_ms=load.p99_ms,
-        entries_per_fsync=sorted(batches)[len(batches) // 2] if batches else None,
+        # The median.
+        entries_per_fsync=sorted(batch_sizes)[len(batch_sizes) // 2] if batch_sizes else None,
         user_mb_per_s=load.bytes_per_s and load.bytes_per_s / 1e6,
         amplification=amplified and round(amplified, 2),
         engine_mb=figures_of(frames[-1]).engine_mb,
@@ -400,6 +441,6 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
         reads_per_s=reads.reads_per_s if reads else None,
         read_p50_ms=reads.read_p50_ms if reads else None,
         stale_per_s=reads.stale_per_s if reads else None,
-        prepared_mb_per_s=round(prepared / 1e6, 2),
+        prepared_mb_per_s=round(prepared_bytes_per_s / 1e6, 2),
         is_overloaded=all(frame.load and frame.load.is_overloaded for frame in frames[-2:]),
     )

@@ -1,5 +1,10 @@
 """Applies the knobs (`cluster.emulator.knobs.table`) to a running cluster.
 
+A *knob* is a setting that can change while the cluster runs; its `part` is its category. The *load* is the cluster's
+own writer. A *sweep* measures it at several values of one knob. A *frame* is the status of the cluster. A *delivery*
+sends the settings to one node. The *pace* is the Raft timers and slow motion. It changes in two steps, with *bridging*
+timers in between that suit both the old and the new pace. `by` names the scenario step behind a change, for the events.
+
 Theory of operation. A change is checked as a whole before any part of it is applied. The settings of the logs then
 go two ways: into the configuration with which each node starts next, and as a request to each living process. That
 request is repeated until the process answers or ends, so a frozen or starting node gets it too.
@@ -7,7 +12,8 @@ request is repeated until the process answers or ends, so a frozen or starting n
 The cluster is durable again only when every living process has synced, and a quorum has the earlier writes.
 Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot disagree.
 
-Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an earlier experiment.
+Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an
+earlier experiment.
 """
 
 import os
@@ -107,6 +113,7 @@ class Tuning:
         self._rolls = rolls
         self._operations = operations = dispatcher.operations
         self._first = spec = operations.spec
+        """The settings with which the cluster started."""
         self._timers = self._first_timers = spec.timers_at(slow=False)
         """What the nodes are told. During a change, these are the timers that bridge it."""
         first = Knobs(
@@ -122,7 +129,9 @@ class Tuning:
         self._tempo = ""
         """See `NodeConfig.tempo`."""
         self._leader_nodes: tuple[int, ...] = ()
+        """The voters that are preferred as leaders."""
         self._pacing: Operation | None = None
+        """Finishes a change of the pace."""
         self._deliveries: dict[int, Operation] = {}
         self._refusals: dict[int, str] = {}
         """Why a node has refused the last request of its delivery."""
@@ -132,12 +141,14 @@ class Tuning:
         self._has_unsynced = not self._knobs.is_durable
         """Whether a power cut may take acknowledged writes."""
         self._lives: dict[int, int] = {}
-        """The processes when syncs were switched off. Later nodes count from their first start."""
+        """How often each node had started when syncs were switched off."""
         self._securing: Operation | None = None
+        """After syncs are switched on again, waits until a quorum has the earlier writes."""
         self._changes_under_way = 0
         self.revision = 0
         """Rises whenever a user or a sweep turns a knob."""
         self._unmetered = ""
+        """The last warning about I/O that the emulated disk does not slow down."""
         self._tell_unmetered()
 
     @property
@@ -158,15 +169,15 @@ class Tuning:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """What a node's configuration must have, in place of what the cluster began with."""
+        """The current values of the fields of `NodeConfig` that override the cluster's initial configuration."""
         shared = {name: getattr(self._operations.spec, name) for name in _SETTINGS}
-        # Leases depend on the first pace and timers, so these never change.
+        # Leases depend on the initial pace and timers, so these fields never change. `_live_settings` has the new ones.
         shared |= {"slow": self._first.slow, **timers_of(self._first)._asdict()}
         return shared | self._live_settings
 
     @property
     def _live_settings(self) -> dict[str, Any]:
-        """The fields of `NodeConfig` that only knobs set."""
+        """The fields of `NodeConfig` that only knobs set. An empty or zero value means the default."""
         knobs = self._knobs
         return {
             "sync_delay_us": round(knobs.sync_ms * 1000),
@@ -180,7 +191,10 @@ class Tuning:
         }
 
     def without_limits(self, operation: Operation) -> Operation[None]:
-        """See `Tuner`. The stored hardware stays, so a cluster that goes down meanwhile keeps it."""
+        """Run an operation while the emulated disks and NICs have no limits, then wait until the nodes have them again.
+
+        The stored hardware does not change, so a cluster that goes down meanwhile keeps it.
+        """
         text = "disks and NICs have no limits while the sweep adds nodes"
         self._operations.events.add("doubt", text, cause="system")
         try:
@@ -190,26 +204,35 @@ class Tuning:
         finally:
             self._are_limits_lifted = False
             self._send_settings()
-        yield from self._tell_nodes(0)
+        yield from self._tell_nodes(0)  # without a delay
 
     def _send_settings(self) -> None:
+        """Recompute the settings from the current knobs, and start delivering them to all nodes without waiting."""
         self._adopt(self.knobs, self.knobs, "")
         self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
 
     def follow_members(self) -> None:
-        """Send new settings if a membership change has affected the regions. Called once per turn."""
+        """Send new settings if a membership change has affected the regions or the preferred leaders.
+
+        Called in each iteration of the supervisor's loop.
+        """
         has_moved = self._leader_nodes != leader_nodes(self._knobs, self._members.wanted)
         if has_moved or self._knobs.regions != self._members.spec.regions:
             self._send_settings()
 
     def step(self) -> None:
-        """Continue the requests to nodes. Called once per turn."""
+        """Advance the background work: an engine change, deliveries, a pace change and the wait for durability.
+
+        Called in each iteration of the supervisor's loop. `next(operation, True)` is true when the operation has ended.
+        """
         self._engines.step(is_restarting=self._rolls.is_running)
         for node, delivery in list(self._deliveries.items()):
             if next(delivery, True):
                 del self._deliveries[node]
         if self._pacing is not None and next(self._pacing, True):
             self._pacing = None
+        # The wait for a quorum counts only while syncs are on and every node has its settings. Otherwise it starts
+        # over.
         if self._deliveries or self._rolls.is_running or not self._knobs.is_durable:
             self._securing = None
         elif self._has_unsynced:
@@ -234,7 +257,7 @@ class Tuning:
 
     def tune(self, request: Tune) -> Generator[None, None, Knobs]:
         """Make a user's change, and return the values in force. No sweep can begin meanwhile."""
-        is_change = bool(request.options)
+        is_change = bool(request.options)  # without options, the request only reads the knobs
         self._changes_under_way += is_change
         try:
             with self._rolls.followed(request.caller) as progress:
@@ -248,21 +271,23 @@ class Tuning:
         if self._changes_under_way:
             raise OperationFailedError("a change of knobs is in progress; try again after it")
         after = self._checked(self._read(request.options), request)
+        # A sweep must restore the engine, but a change away from the ledger engine cannot be undone.
         if self._knobs.engine == LEDGER != after.engine:
             raise UsageError(
                 "a sweep of the engine would end this cluster's ledger for good; sweep a cluster with another engine"
             )
         frame = self._operations.observer.newest_frame(os.getpid())
-        if fixed := restart_reasons(self._operations.spec, self._spec_of(after)):
-            check_restart(frame, fixed, is_confirmed=request.restart)
+        if needing_restart := restart_reasons(self._operations.spec, self._spec_of(after)):
+            check_restart(frame, needing_restart, is_confirmed=request.restart)
         if after.nodes != self.knobs.nodes:
             self._checked_resize(frame, after.nodes)
 
     def _checked(self, changes: Changes, request: Tune) -> Knobs:
         """Return the knobs after a change. Raises `CommandError` if they cannot work, or are not confirmed."""
         after = self._changed(changes)
-        self._spec_of(after)
+        self._spec_of(after)  # only for its checks
         stored = self._members.spec
+        # Without "=", the text may count nodes, as in "us:2,eu:1", and the sum must fit the cluster.
         if after.regions != stored.regions and "=" not in after.regions:
             check_size(after.regions, after.nodes)
         check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
@@ -279,11 +304,14 @@ class Tuning:
         return after
 
     def _changed(self, changes: Changes) -> Knobs:
+        """Return the knobs after `changes`, with the timers and other knobs that depend on them."""
         first = self._first
+        # New hardware would adapt the timers. Only raftdeck's own Raft needs that, so for other nodes keep them.
         if not first.kind.runs_raft and not OF_HARDWARE.isdisjoint(changes):
             changes = {**timers_of(self._knobs)._asdict(), **changes}
         knobs = self.knobs
         usual = usual_timers(first, slow=bool(changes.get("slow", knobs.slow)))
+        # The default timers depend on slow motion. Timers that are at their default move to the new one.
         if timers_of(knobs) == usual_timers(first, slow=knobs.slow):
             knobs = replace(knobs, **usual._asdict())
         return changed(knobs, changes, first.wal, usual)
@@ -292,12 +320,17 @@ class Tuning:
         return select(selector, self._operations.observer.newest_frame(os.getpid())).nodes
 
     def _read(self, given: Mapping[str, object]) -> Changes:
+        """Parse the options of a request into changes, with selectors resolved and implied changes added.
+
+        Raises `CommandError` for a change that this cluster does not support.
+        """
         kind = self._first.kind
         changes = with_selected(read_changes(given, kind), self._select)
         changes = with_watching(changes, self._knobs, kind)
         if changes.get("power_loss"):
             check_watchable("power-loss mode", kind)
         is_of_load = any(KNOBS[name].part == "load" for name in changes)
+        # The load reaches a real server only through a known API, or through the user's own client.
         if is_of_load and self._first.server and not (self._first.apis or client_in(self._run_dir)):
             server = self._first.server
             raise UnsupportedFaultError(
@@ -309,7 +342,10 @@ class Tuning:
         return changes
 
     def apply(self, request: Tune, progress: RollProgress | None = None) -> Operation[None]:
-        """Make a change for a user or for a sweep."""
+        """Make a change for a user or for a sweep: check it, adopt it, pass it to the nodes, and wait for its effects.
+
+        Settings that a running node cannot apply reach it by a rolling restart. Raises `CommandError`.
+        """
         changes = self._read(request.options)
         progress = progress or RollProgress()
         if "nodes" in changes:
@@ -328,24 +364,31 @@ class Tuning:
         after = self._checked(changes, request)
         spec = self._spec_of(after)
         frame = self._operations.observer.newest_frame(os.getpid())
-        if fixed := ["engine"] if is_new_engine else restart_reasons(self._operations.spec, spec):
-            check_restart(frame, fixed, is_confirmed=request.restart)
-        told = self.settings
+        if (
+            needing_restart := ["engine"]
+            if is_new_engine
+            else restart_reasons(self._operations.spec, spec)
+        ):
+            check_restart(frame, needing_restart, is_confirmed=request.restart)
+        settings_before = self.settings
         if after.nodes != before.nodes:
             self._members.change(*self._checked_resize(frame, after.nodes), by)
-        kept = self._members.spec if after.regions == before.regions else after
-        self._members.store_hardware({**texts_of(after), "regions": kept.regions})
+        # A resize may have changed the stored regions. Keep those, unless the request sets new ones.
+        regions_source = self._members.spec if after.regions == before.regions else after
+        self._members.store_hardware({**texts_of(after), "regions": regions_source.regions})
         after = replace(after, regions=self._members.spec.regions)
+        # A user may repeat a command to wait for deliveries that are still open, although it changes nothing.
         is_repeated = bool(self._deliveries) and any(
             KNOBS[name].part in ("log", "timers", "hardware") for name in changes
         )
         self._engines.begin(after.engine)
         self._adopt(before, after, by)
-        if fixed:
+        if needing_restart:
             yield from self._restart_or_undo(before, by, progress)
-        elif self.settings != told or _changes_pace(before, after) or is_repeated:
-            is_limited = before.load and spec.wal.writes_per_sync > 0
-            yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
+        elif self.settings != settings_before or _changes_pace(before, after) or is_repeated:
+            # A limit on the writes per sync slows the nodes, so a running load hears of it first (`LOAD_NOTICE_S`).
+            limits_batches = before.load and spec.wal.writes_per_sync > 0
+            yield from self._tell_nodes(LOAD_NOTICE_S * limits_batches)
         yield from self._until_in_force(changes, after)
 
     def _until_in_force(self, changes: Changes, after: Knobs) -> Operation[None]:
@@ -356,7 +399,7 @@ class Tuning:
             yield from self._until_durable()
         if any(KNOBS[name].part in ("pace", "timers", "hardware") for name in changes):
             yield from self._until_paced()
-        if not OF_HARDWARE.isdisjoint(changes):
+        if not OF_HARDWARE.isdisjoint(changes):  # the gateways must learn of new hardware too
             self._operations.gateways.see(self._operations.observer.newest_frame(os.getpid()))
             yield from self._operations.gateways.settle()
         if "nodes" in changes:
@@ -367,6 +410,7 @@ class Tuning:
             yield from self._until_log_is_made()
 
     def _until_log_is_made(self) -> Operation[None]:
+        """Wait until the load has created or changed its distributed log as the knobs ask."""
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
         while not self._load.has_layout(self._knobs):
             if time.monotonic() > deadline:
@@ -376,11 +420,11 @@ class Tuning:
             yield
 
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
-        """Raises `CommandError` if nodes could not run with these knobs."""
+        """Return the specification of the cluster with these knobs. Raises `CommandError` if nodes could not run so."""
         first = self._first
         timers = timers_of(first)
         if timers_of(knobs) != self._first_timers:
-            # The supervisor's waits must cover a promise of the first length too.
+            # Leases keep the length of the initial timers, so the supervisor's waits must cover both sets of timers.
             timers = self._first_timers.bridge_to(timers_of(knobs))
         if first.kind.runs_raft:
             check_vote_delay(knobs, knobs.election_ms_min)
@@ -401,20 +445,24 @@ class Tuning:
         )
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
-        """Make knobs the ones with which nodes start, and which frames show."""
-        self._operations.adopt(self._spec_of(after))  # it compares them with the earlier knobs
+        """Make `after` the current knobs: for frames, for the load, and for each node that starts from now on.
+
+        Also begin a change of the pace, and add the event. The caller tells the running nodes.
+        """
+        # This comes first, because `_spec_of` compares `after` with the old `self._knobs`.
+        self._operations.adopt(self._spec_of(after))
         self._knobs = after
         self._leader_nodes = leader_nodes(after, self._members.wanted)
         if after.read_mode != before.read_mode:
             self._load.forget_reads()
         if _changes_pace(before, after):
             self._timers = self._timers.bridge_to(timers_of(after))
-            self._tempo = "patient"
+            self._tempo = "patient"  # fast heartbeats and long timeouts, which suit both paces
             self._pacing = self._finish_pacing()
             publish(self._run_dir, after)
         for process in self._operations.processes.values():
             process.home.configure(self.settings)
-        if not (after.is_durable or self._has_unsynced):
+        if not (after.is_durable or self._has_unsynced):  # syncs have just been switched off
             self._has_unsynced = True
             self._lives = {
                 node: process.starts for node, process in self._operations.processes.items()
@@ -428,6 +476,7 @@ class Tuning:
         self._tell_unmetered()
 
     def _tell_unmetered(self) -> None:
+        """Add a warning event about I/O that the emulated disk does not slow down, unless it repeats the last one."""
         before = self._unmetered
         self._unmetered = unmetered(self._operations.spec, self._first)
         if self._unmetered not in ("", before):
@@ -444,7 +493,10 @@ class Tuning:
     # --- running nodes ----------------------------------------------------------------
 
     def _tell_nodes(self, after_s: float) -> Operation[None]:
-        """Send the settings to all processes, and wait for those that are not frozen."""
+        """Send the settings to all nodes after a delay of `after_s`, and wait for those that are not frozen.
+
+        After `DELIVERY_TIMEOUT_S`, raise `CommandError` with the most specific cause. The deliveries continue.
+        """
         processes = self._operations.processes
         deadline = time.monotonic() + DELIVERY_TIMEOUT_S
         self._operations.observer.look()  # a node may have thawed since the last check
@@ -472,29 +524,37 @@ class Tuning:
             yield
 
     def _deliver(self, node: int, after_s: float) -> Operation[None]:
+        """After `after_s`, send the settings to a node, and repeat that until it confirms them or its process ends.
+
+        A new process needs no delivery, because it starts with the settings.
+        """
         yield from sleep(after_s)
         if (process := self._operations.processes.get(node)) is None:
             return
-        life = process.starts
+        incarnation = process.starts
         spec = self._operations.spec
         request = {"wal": asdict(spec.wal), "compression": spec.compression, **self._live_settings}
-        while process.lives(life):
+        while process.lives(incarnation):
             if process.state is not ProcessState.FROZEN:
                 try:
+                    # The node answers False while it still syncs earlier writes.
                     if (yield from self._operations.asked(node, "tune", request)):
                         return
                     self._refusals.pop(node, None)
                     self._syncing.add(node)
                 except OperationFailedError as error:
                     self._refusals[node] = str(error)
-                except CommandError:  # it still reads its log
+                except CommandError:  # no answer: it still reads its log
                     self._refusals.pop(node, None)
             yield from sleep(POLL_S)
 
     # --- changing the pace (`node.runtime.timers`) ----------------------------------------------
 
     def _finish_pacing(self) -> Operation[None]:
-        """Make the second step when all nodes that run have made the first. It goes on without the command."""
+        """Replace the bridging timers with the final ones, once all nodes that are not frozen have the bridging ones.
+
+        `step` runs this, so it continues even if the command that began the change has given up.
+        """
         while self._rolls.is_running or self._deliveries.keys() - self._nodes_in(
             ProcessState.FROZEN
         ):
@@ -510,6 +570,7 @@ class Tuning:
             yield
 
     def _until_paced(self) -> Operation[None]:
+        """Wait until both steps of a change of the pace are done. Each may take `DELIVERY_TIMEOUT_S`."""
         deadline = time.monotonic() + 2 * DELIVERY_TIMEOUT_S
         while self._pacing is not None:
             if time.monotonic() > deadline:
@@ -534,10 +595,14 @@ class Tuning:
             yield
 
     def _until_quorum_has_writes(self) -> Operation[None]:
-        """All living nodes have synced. But one that has ended may have left a write without its quorum."""
+        """Wait until, in every group, a quorum has synced the writes that were committed while syncs were off.
+
+        All living nodes have synced by now. But a node that ended meanwhile may have lost its copy of a write.
+        """
         operations = self._operations
         if not operations.spec.kind.runs_raft or not self._may_lack_copies():
             return
+        # The index to wait for, by group: the first commit index that we see on a leader that has caught up.
         commits: dict[int, int] = {}
         while not self._is_all_on_disk():
             frame = yield from operations.fresh_frame()
@@ -552,18 +617,21 @@ class Tuning:
             yield from sleep(_QUORUM_POLL_S)
 
     def _may_lack_copies(self) -> bool:
-        lives = (
+        """Tell whether a node may have lost unsynced writes: it is dead, or has restarted since syncs went off."""
+        start_counts = (
+            # A node that joined later is compared with its first start.
             (process.starts, self._lives.get(node, 1))
             for node, process in self._operations.processes.items()
         )
         has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
-        return bool(has_died) or any(now != then for now, then in lives)
+        return bool(has_died) or any(now != then for now, then in start_counts)
 
     def _is_all_on_disk(self) -> bool:
         """Tell whether no node lives, and none has left unsynced data in the page cache."""
         if any(process.alive for process in self._operations.processes.values()):
             return False
         has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
+        # In power-loss mode, a node's unsynced data does not outlast its process.
         return self._knobs.power_loss or not has_died
 
     def _nodes_in(self, *states: ProcessState) -> set[int]:
@@ -578,7 +646,10 @@ class Tuning:
         return bool(restart_reasons(self._operations.spec, after))
 
     def _prepare_engine(self, changes: Changes, request: Tune) -> Operation[None]:
-        """Refuse what cannot work before any node writes a snapshot. A rolling restart refuses the change later."""
+        """Check a change of the engine, and only then let the nodes write the snapshots for the new engine.
+
+        During another rolling restart, skip the snapshots, because `apply` then refuses the change.
+        """
         self._checked(changes, request)
         yield from self._let_nodes_recover()
         if not self._rolls.is_running:
@@ -607,7 +678,7 @@ class Tuning:
                     *(node for node in learners if processes[node].alive),
                     *self._members.wanted,
                 )
-                # A node needs the undo even if it only stops.
+                # A node leaves `untouched` before it stops, because it needs the undo even if it does not start again.
                 yield from roll(
                     self._dispatcher, nodes, by, lambda node: untouched.pop(node, 0), progress
                 )
@@ -619,7 +690,7 @@ class Tuning:
                 raise CommandError(error.exit_code, text) from None
 
     def _undo_restart(self, before: Knobs, by: str, untouched: Mapping[int, int]) -> Operation:
-        """Return to the earlier settings, and say what could not be undone.
+        """Restore the settings `before`, and restart the nodes that got the new ones. Return what could not be undone.
 
         `untouched` has the incarnations of the nodes that the rolling restart has not reached.
         """
@@ -627,10 +698,10 @@ class Tuning:
             name: knob.of(before) for name, knob in KNOBS.items() if knob.part in ("log", "timers")
         }
         old["engine"] = engine = self._engines.stored
-        # Without its tracer, a server has no emulated disk.
-        texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
-        self._members.store_hardware(texts)
-        self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
+        # A real server's emulated disk needs the tracer of power-loss mode. So its hardware is undone with that mode.
+        hardware_texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
+        self._members.store_hardware(hardware_texts)
+        self._adopt(self._knobs, with_texts(replace(self._knobs, **old), hardware_texts), by)
         restarted = [
             node
             for node, process in self._operations.processes.items()
@@ -642,11 +713,11 @@ class Tuning:
                 f"; but the engine is now {engine}. When all nodes are healthy, run:"
                 f" raftdeck tune --engine {engine}"
             )
-        if left := (yield from restart_again(self._dispatcher, restarted, by)):
+        if not_restarted := (yield from restart_again(self._dispatcher, restarted, by)):
             # While a delivery lasts, frames do not count the node as durable.
-            self._deliveries |= {node: self._deliver(node, 0) for node in left}
+            self._deliveries |= {node: self._deliver(node, 0) for node in not_restarted}
             remarks += (
-                f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
+                f"; the new settings stay on {self._first.names.join(not_restarted, ', ')}, because"
                 " another restart could break the quorum. When all nodes are healthy, restart"
                 " these one by one"
             )
@@ -654,7 +725,7 @@ class Tuning:
 
 
 def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
-    """Tell whether a quorum of running nodes has stored a committed entry."""
+    """Tell whether a quorum of a group's voters reports the entry at `index` as both committed and durable."""
     voters = frame.voters(group)
     rows = (part.group(group) for part in frame.nodes if part.fresh and part.node in voters)
     holders = sum(min(row.commit, row.durable) >= index for row in rows if row)

@@ -1,7 +1,9 @@
 """Makes the commands that a message advises act on the cluster that the message is about.
 
 Messages come from supervisors, nodes and libraries, which cannot know how the user has chosen the cluster. So they
-advise plain commands, and this module adds the option wherever the plain command would choose another cluster.
+advise plain commands, and this module adds `--cluster` wherever the plain command would choose another cluster.
+
+A *verb* is a subcommand of raftdeck, such as "status" or "node kill".
 """
 
 import os
@@ -32,12 +34,14 @@ def addressed(text: str, cluster: str, ctx: click.Context) -> str:
     is_default = _default_clusters(ctx) in ([name], [cluster])
 
     def complete(advice: re.Match[str]) -> str:
+        """Return one advised command, with the option that selects the cluster if it needs one."""
         words = advice[1].split()
         arguments = advice[2].split()
+        # `raftdeck dash NAME` names the cluster by its first argument.
         is_dash_with_name = words[0] == "dash" and (words + arguments)[1:2] == [name]
         if is_dash_with_name or _NEEDS_NO_CLUSTER.intersection(arguments):
             return advice[0]
-        if words[0] == "up":
+        if words[0] == "up":  # it selects a cluster with `--name` or `--data`
             verb_words = ["up"]
             option = options_to_start(data_dir) if data_dir else ""
         elif not is_default and (verb_words := _verb_with_cluster(words, ctx)):
@@ -51,7 +55,10 @@ def addressed(text: str, cluster: str, ctx: click.Context) -> str:
 
 
 def _identify(cluster: str) -> tuple[str, Path | None]:
-    """Return the name and the data directory of a cluster that is given by either of them."""
+    """Return the name and the data directory of a cluster that is given by either of them.
+
+    For an unknown cluster, return the text as given, and the directory that it names, if any.
+    """
     path = os.path.realpath(os.path.expanduser(cluster))
     for name, data_dir in known_clusters():
         if cluster == name or path == os.path.realpath(data_dir):
@@ -78,6 +85,7 @@ def _verb_with_cluster(words: list[str], ctx: click.Context) -> list[str]:
         if command is not None:
             used += 1
         else:
+            # The next word is no verb of this group, so the group's default verb would run.
             command = group.commands.get(getattr(group, "default", ""))
     if command is None:
         return []

@@ -34,7 +34,7 @@ class _ServerNameOrPath(click.Path):
 
 
 def ignore_case(parameter: click.Parameter) -> None:
-    """Let a parameter accept its choices in any case. The verb gets them as they are declared."""
+    """Let a parameter accept its choices, keywords or server names in any case. The command gets the usual spelling."""
     value_type = parameter.type
     member_types = value_type.types if isinstance(value_type, click.Tuple) else [value_type]
     for member_type in member_types:

@@ -17,19 +17,21 @@ ASK_S: Final = 2.0
 
 
 def attach(cluster: str | None) -> LocalCluster:
-    """Connect to the cluster that `--cluster` names. The connection is closed when the verb ends."""
+    """Connect to the cluster that `--cluster` names. The connection is closed when the command ends."""
     from cluster.emulator.local import STEP_VARIABLE, LocalCluster
 
     connection = LocalCluster.attach(cluster)
+    # Commands that later messages suggest shall name this cluster.
     advise_on(connection.run_dir.name)
     context = click.get_current_context()
     context.call_on_close(connection.close)
+    # If a scenario runs this command, the events name its step as their cause.
     context.with_resource(connection.as_step(os.environ.get(STEP_VARIABLE, "")))
     return connection
 
 
 def only_cluster() -> str:
-    """Return the name of the only running cluster, or else of the only stored one."""
+    """Return the name of the only running cluster, or if none runs, of the only stored one. Raises `CommandError`."""
     from cluster.common.files.known import how_to_begin, known_clusters
     from cluster.common.files.paths import list_runs
 
@@ -51,5 +53,6 @@ def why_no_quorum(cluster: LocalCluster, error: str) -> str:
         frame = cluster.last_frame(ASK_S)
         if (lost := lost_quorum(frame)) is not None:
             return lost
+        # The quorum is not lost, so add what holds up each node, such as "n2 waits for a snapshot".
         error = "; ".join([error, *obstacles(frame)])
     return f"{error}; see: raftdeck status"

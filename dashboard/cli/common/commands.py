@@ -1,6 +1,8 @@
-"""The classes of verbs and of their groups.
+"""The click classes for raftdeck's subcommands (*verbs*, such as "node kill") and for their groups, such as "node".
 
-It imports click and nothing slow, because `raftdeck --help` loads this module.
+click sets `resilient_parsing` while the shell completes a word on Tab.
+
+This module imports click and nothing slow, because `raftdeck --help` loads it.
 """
 
 import importlib
@@ -69,17 +71,17 @@ class LazyGroup(_Documented, click.Group):
         default: str | None = None,
         **extra: Any,
     ) -> None:
-        """`default`: the verb that runs if none is named."""
+        """`verbs` says where to import each verb from. `default` is the verb that runs if the user names none."""
         super().__init__(*args, **extra)
         self.verbs = verbs or {}
         self.default = default
 
     def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
-        """Tell whether the arguments begin with an option, a path or a cluster instead of a verb."""
+        """Tell whether the arguments name no verb: they are empty, or begin with an option, a path or a cluster."""
         from cluster.common.files.known import known_clusters
 
         if not args:
-            return not ctx.resilient_parsing
+            return not ctx.resilient_parsing  # Tab shall still offer the verbs of the group
         word = args[0]
         if word in (*ctx.help_option_names, *self.list_commands(ctx)):
             return False
@@ -87,7 +89,7 @@ class LazyGroup(_Documented, click.Group):
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the verbs in the order of the table."""
+        """Return the names of the lazy verbs in their declared order, then those of the other commands."""
         return [*self.verbs, *(name for name in self.commands if name not in self.verbs)]
 
     @override
@@ -100,7 +102,7 @@ class LazyGroup(_Documented, click.Group):
         try:
             module = importlib.import_module(module_name)
         except ModuleNotFoundError as error:
-            if error.name != module_name:
+            if error.name != module_name:  # the module exists, but one of its imports is missing
                 raise
             raise CommandError(
                 Exit.UNFIT, f"{cmd_name}: this installation has no {module_name}"
@@ -113,6 +115,7 @@ class LazyGroup(_Documented, click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the verbs without importing one."""
         sections: dict[str, list[tuple[str, str]]] = {}
+        # Padding the names to one width aligns the help texts of all sections.
         width = max(map(len, self.list_commands(ctx)))
         for name, lazy_verb in self.verbs.items():
             sections.setdefault(lazy_verb.section, []).append((name.ljust(width), lazy_verb.help))
@@ -140,7 +143,10 @@ class LazyGroup(_Documented, click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a verb; a wrong one gets a suggestion. A group without a verb is an alias of its default."""
+        """Find the verb that `args` begin with, and return its name, its command and the remaining arguments.
+
+        An unknown verb raises an error with a suggestion. A subgroup without a verb resolves to its default verb.
+        """
         name = args[0]
         is_unknown = not name.startswith("-") and name not in self.list_commands(ctx)
         if is_unknown and not ctx.resilient_parsing:  # Tab prints no errors
@@ -196,8 +202,8 @@ class LateCheckedOption(click.Option):
 class Verb(_Documented):
     """A command with an example, whose settings may come from the TOML file.
 
-    Its numbers lie between 0 and a bound, whatever the type of the option lets through: a `nan` is
-    within every range of click's, and an infinite time never ends.
+    It checks that its numbers lie between 0 and a bound, because click's ranges accept `nan`, and an infinite time
+    never ends.
     """
 
     def __init__(self, *args: Any, **extra: Any) -> None:
@@ -206,6 +212,7 @@ class Verb(_Documented):
         from dashboard.cli.common.spellings import add_aliases
 
         super().__init__(*args, **extra)
+        # Accept other spellings: aliases of options, numbers with units, and choices in any case.
         add_aliases(self)
         for parameter in self.params:
             allow_units(parameter)
@@ -240,7 +247,7 @@ class Verb(_Documented):
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the words in any spelling, and give hints for misplaced values."""
+        """Rewrite alternative spellings for click, and parse. A negative number or an extra word gets a hint."""
         from dashboard.cli.common.spellings import respelled
 
         args = respelled(path_of(ctx), ctx, args)
@@ -248,6 +255,7 @@ class Verb(_Documented):
         try:
             extra_words = super().parse_args(ctx, list(args))
         except click.NoSuchOption as error:
+            # click has read a negative number as an option.
             if re.match(r"-[0-9.]", error.option_name):
                 number = next(word for word in args if word.startswith(error.option_name))
                 hint = f"put -- before a value that begins with a dash: -- {number}"
@@ -261,7 +269,7 @@ class Verb(_Documented):
 
     @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the options in groups, if there are many."""
+        """List the options in the help, under several headings if there are many."""
         from dashboard.cli.common.option_groups import grouped
 
         for title, options in grouped(path_of(ctx), ctx).items():
@@ -271,7 +279,7 @@ class Verb(_Documented):
 
     @override
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
-        """Return the parts of the usage line, with the optional argument that stands for an option."""
+        """Return the parts of the usage line. Add [CLUSTER] or [SELECTOR] if an argument may replace that option."""
         from dashboard.cli.common.spellings import CLUSTER, extra_argument
 
         pieces = super().collect_usage_pieces(ctx)
@@ -285,6 +293,7 @@ class Verb(_Documented):
         from node.system.machine import raise_descriptor_limit
 
         raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
+        # Commands that a message suggests shall name the same cluster (`advice`).
         if (state := ctx.find_object(State)) is not None:
             state.cluster = ctx.params.get("cluster")
             state.context = ctx
@@ -299,7 +308,7 @@ def _uses_terminal(given: Mapping[str, Any]) -> bool:
     """Tell whether the options let a verb draw on the terminal, or read from it."""
     if given.get("watch") or given.get("debugger") or given.get("attach") is not None:
         return True
-    # A path or an open file has a `name`; a text stands for itself.
+    # Look for standard input among the values: "-" as a text or a path, or an open file with that `name`.
     names = (getattr(value, "name", value) for value in given.values())
     return any(name in ("-", "<stdin>") for name in names)
 
@@ -309,7 +318,7 @@ def _check_number(context: click.Context, option: click.Parameter) -> None:
     value = context.params.get(option.name or "")
     if isinstance(value, int | float):
         maximum = SECONDS_MAX if isinstance(value, float) else WHOLE_MAX
-        if not 0 <= value <= maximum:  # true of nan, too
+        if not 0 <= value <= maximum:  # nan fails every comparison, so it is refused too
             raise click.BadParameter(f"{value} is not between 0 and {maximum}.", context, option)
 
 

@@ -37,7 +37,7 @@ def lessons(_: click.Context, __: click.Parameter, prefix: str) -> list[Completi
 
 
 def selectors(context: click.Context, _: click.Parameter, prefix: str) -> list[str]:
-    """Offer the words that select nodes, and the nodes of running clusters, also after a comma."""
+    """Offer node selectors: keywords such as "leader", and running nodes and regions. Complete the last of a list."""
     from cluster.emulator.status.selectors import SELECTORS
 
     keywords = [word for word in SELECTORS if word.isalpha()]

@@ -75,7 +75,7 @@ _GUESSES: Final[Mapping[str, str]] = {
 _LAST_WORDS: Final[Mapping[str, str]] = {
     "list": "ls", "delete": "rm", "remove": "rm", "create": "add", "add": "create", "minimize": "minimise",
 }  # fmt: skip
-"""In any group that has the second word, it is meant by the first."""
+"""Synonyms for the last word of a command: in a group that has the verb "ls", "list" means "ls"."""
 
 
 _VALUES: Final[Mapping[str, tuple[str, ...]]] = {
@@ -95,6 +95,7 @@ def extra_arguments(command: click.Command, words: Sequence[str]) -> str:
     likely_flags = _flags_for_value(words[0])
     if hints := [f"{flag} {words[0]}" for flag in likely_flags if flag in declared]:
         return f"{error}; did you mean {' or '.join(hints)}?"
+    # The extra word names a node, so the user probably separated the nodes with spaces.
     if "--peer" in likely_flags and "selector" in declared:
         return f"{error}; separate nodes with commas, as in n1,n2"
     return error
@@ -109,9 +110,10 @@ def _flags_for_value(value: str) -> tuple[str, ...]:
 
 
 def known_guesses(group: str, words: Sequence[str]) -> list[str]:
-    """Return the commands that `_GUESSES` has for the words after a group, such as "" or "kv lease".
+    """Translate another tool's command into raftdeck's commands, by the table `_GUESSES`.
 
-    Two words are tried before one. Kafka's `kafka-topics.sh --list` counts as `topics list`.
+    `words` were typed after `group`, such as "kv lease", or "" at the top level. Two words are tried before one.
+    Kafka's `kafka-topics.sh --list` counts as `topics list`.
     """
     first = words[0].lower().removeprefix("kafka-").removesuffix(".sh")
     attempts = [[first, words[1].lstrip("-")], [first]] if len(words) > 1 else [[first]]
@@ -123,7 +125,10 @@ def known_guesses(group: str, words: Sequence[str]) -> list[str]:
 
 
 def suggestions(group: str, words: Sequence[str], commands: Collection[str]) -> list[str]:
-    """Return the commands that an unknown verb may stand for. `commands` has all of them, as "node kill"."""
+    """Return the commands that the user may have meant by `words`, which begin with an unknown verb of `group`.
+
+    `commands` has the full names of all commands, such as "node kill".
+    """
     word = words[0].lower()
     prefix = f"{group} " if group else ""
     siblings = [name.rpartition(" ")[2] for name in commands if name.rpartition(" ")[0] == group]

@@ -1,4 +1,7 @@
-"""The options of `raftdeck test` and `raftdeck up` for a user's own nodes. They have Maelstrom's names."""
+"""The options of `raftdeck test` and `raftdeck up` for a user's own nodes. They have Maelstrom's names.
+
+A *guest* is such a node: the program that `--bin` names. `given` maps the parameters of a command to their values.
+"""
 
 import contextlib
 import os
@@ -44,6 +47,7 @@ class _GuestWorkloads(click.Choice[str]):
         del self.choices  # so that `__getattr__` provides them
 
     def __getattr__(self, name: str) -> tuple[str, ...]:
+        """Provide `choices`, and import the workloads only then."""
         if name != "choices":
             raise AttributeError(name)
         from cluster.testing.chaos.workloads import GUEST_WORKLOADS
@@ -91,7 +95,10 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str
 def _nemeses(
     ctx: click.Context, option: click.Parameter, text: str | None
 ) -> tuple[str, ...] | None:
-    """Return the faults in `--nemesis`. The plan checks their names, because a recipe may declare more."""
+    """Return the faults in `--nemesis`; "none" gives an empty tuple.
+
+    The names are checked later, with the test's plan, because the recipe of a server may declare more faults.
+    """
     words = _words(ctx, option, text)
     if words is None:
         return None
@@ -233,7 +240,10 @@ test_options: Final = all_of(
 
 
 def command_of(given: Mapping[str, Any]) -> list[str] | None:
-    """Return the program of `--bin` with its arguments; None without `--bin`. Raises `UsageError`."""
+    """Return the program of `--bin` with its arguments; None without `--bin`.
+
+    Raises `UsageError` if an option was given that needs a missing `--bin` or `--client`.
+    """
     context = click.get_current_context()
     if given["program"] is not None:
         return [given["program"], *context.meta.get(NODE_ARGUMENTS, ())]
@@ -251,7 +261,10 @@ def command_of(given: Mapping[str, Any]) -> list[str] | None:
 
 
 def misplaced(program: str, word: str, read_as: str) -> str:
-    """Return the remedy for a word that was probably meant for the program, as in `--bin python3 my_node.py`."""
+    """Return the error for a word that was probably meant for the program, as in `--bin python3 my_node.py`.
+
+    `read_as` says what raftdeck took the word for, such as "the name of the cluster".
+    """
     words = shlex.join(["--bin", program, "--", word])
     return f"{word} was read as {read_as}. To pass it to your program, end the line with: {words}"
 
@@ -282,7 +295,7 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
 
 
 def overrides_of(given: Mapping[str, Any]) -> Overrides:
-    """Return those options of a verb that replace keys of a scenario."""
+    """Collect the command's options that override settings of a test scenario."""
     from cluster.testing.chaos.plan.request import Overrides
 
     values: dict[str, Any] = {}

@@ -1,5 +1,7 @@
 """Sends frames (`cluster.emulator.status.frames`) to subscribers and to the recorder.
 
+A *frame* is the status of the whole cluster at one time. The *recorder* stores frames on disk for a later replay.
+
 The publisher makes and encodes each frame once for all receivers. It makes ten frames a second while
 there is a subscriber, else one a second for the recorder, and an extra one for the recorder after an event. If a
 cluster has very many groups, these frames contain the first `STREAM_GROUPS_MAX`. The control verb
@@ -60,6 +62,8 @@ class Publisher:
         self._messages = messages
         self._on_frame = on_frame
         self._topics: set[bytes] = set()
+        """The prefixes of `TOPIC` that have a subscriber."""
+        # How far the recorder has the events and the messages.
         self._recorded_event_sequence = 0
         self._recorded_messages_version = 0
         self._has_unrecorded_command = False
@@ -78,8 +82,8 @@ class Publisher:
     def take_subscriptions(self) -> bool:
         """Read new and ended subscriptions. Return True if there is a new subscriber.
 
-        XPUB reports the first and the last subscriber of each topic. A topic matches messages that begin
-        with it. So only the six prefixes of `frame` matter here, and others are ignored.
+        XPUB reports when a topic gets its first subscriber or loses its last: one byte says which, and the topic
+        follows. A subscriber gets the messages that begin with its topic, so only prefixes of `TOPIC` matter here.
         """
         has_new_subscriber = False
         while True:
@@ -87,13 +91,13 @@ class Publisher:
                 message = self._socket.recv(zmq.NOBLOCK)
             except zmq.Again:
                 return has_new_subscriber
-            verb, topic = message[:1], message[1:]
+            action, topic = message[:1], message[1:]
             if not TOPIC.startswith(topic):
                 continue
-            if verb == _SUBSCRIBE and topic not in self._topics:
+            if action == _SUBSCRIBE and topic not in self._topics:
                 self._topics.add(topic)
                 has_new_subscriber = True
-            elif verb == _UNSUBSCRIBE:
+            elif action == _UNSUBSCRIBE:
                 self._topics.discard(topic)
 
     def publish(self) -> None:
@@ -107,14 +111,19 @@ class Publisher:
             return
         document = frame.slimmed(STREAM_GROUPS_MAX).encode()
         if self.watched:
-            stamp = FRAME_STAMP.pack(frame.sequence, time.monotonic_ns() // 1_000_000)
+            sequence_and_time = FRAME_STAMP.pack(frame.sequence, time.monotonic_ns() // 1_000_000)
             with contextlib.suppress(zmq.Again):  # a slow subscriber misses frames
-                self._socket.send_multipart([TOPIC, stamp, msgpack.packb(document)], zmq.NOBLOCK)
+                self._socket.send_multipart(
+                    [TOPIC, sequence_and_time, msgpack.packb(document)], zmq.NOBLOCK
+                )
         if self._recorder is not None:
             self._record(self._recorder, document)
 
     def _record(self, recorder: Recorder, document: dict[str, Any]) -> None:
-        """Record an encoded frame with the new events and messages. If the recorder refuses, the next frame has them."""
+        """Record an encoded frame with the new events and messages.
+
+        If the recorder refuses the frame, they go with the next one. A notice from the recorder becomes an event.
+        """
         self._has_unrecorded_command = False
         events = self._events.since(self._recorded_event_sequence)
         messages, version = self._messages.since(self._recorded_messages_version, None)
@@ -122,8 +131,8 @@ class Publisher:
             self._recorded_messages_version = version
             if events:
                 self._recorded_event_sequence = events[-1].sequence
-        if (news := recorder.news()) is not None:
-            self._events.add("recorder", news, cause="system")
+        if (recorder_notice := recorder.news()) is not None:
+            self._events.add("recorder", recorder_notice, cause="system")
 
     def note(self, command: RecordedCommand) -> None:
         """Record a command that has taken effect."""
@@ -132,7 +141,7 @@ class Publisher:
             self._has_unrecorded_command = True
 
     def publish_events(self) -> None:
-        """Publish an extra frame if the recording lacks an event or a command."""
+        """Publish an extra frame if an event or a command is not recorded yet, at most once in `EVENT_FRAME_S`."""
         if self._recorder is None:
             return
         has_unrecorded_event = self._events.sequence > self._recorded_event_sequence
@@ -163,5 +172,6 @@ def recorder_of(spec: ClusterSpec) -> Recorder | None:
         started_unix_ms=now,
     )
     recorder = Recorder(spec.data_dir / RECORDING_DIRECTORY, header, spec.recording_bytes)
-    recorder.note(RecordedCommand(now))  # a reader learns that this run records its commands
+    # An empty command marks the start of the run. It tells a reader that this run records its commands.
+    recorder.note(RecordedCommand(now))
     return recorder

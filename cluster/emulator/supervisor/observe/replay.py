@@ -1,4 +1,7 @@
-"""Waits until the nodes' status is about the present. While they replay their logs, it shows old logs or none."""
+"""Waits until the nodes have replayed their Raft logs. Until then, their status shows old distributed logs or none.
+
+A group is *settled* on a node that leads it, and has committed both the newest membership and an entry of its own term.
+"""
 
 import time
 from collections.abc import Callable, Generator, Sequence
@@ -19,10 +22,13 @@ def until_replayed(
     fresh_frame: Callable[[], Generator[None, None, ClusterFrame]],
     groups_of: Callable[[int], Sequence[GroupSnapshot]],
 ) -> Generator[None]:
-    """Wait until the leaders have applied what they had committed. Raises `UnavailableError`."""
+    """Wait until the leaders have applied what they had committed. Raises `UnavailableError` after `_REPLAY_S`.
+
+    Then also wait, for at most `_ELECTION_S`, until the members of the cluster are known.
+    """
     began_s = time.monotonic()
     last_replaying_s = began_s
-    # The target is the first commit index that we see in each term. Under load, no node reaches the newest one.
+    # The index to apply, by group and term: the first commit index that we see. Under load, no node reaches the newest.
     targets: dict[tuple[int, int], int] = {}
     while True:
         frame = yield from fresh_frame()
@@ -48,7 +54,7 @@ def until_replayed(
 
 
 def _knows_members(frame: ClusterFrame, settled: Sequence[GroupSnapshot]) -> bool:
-    """Tell whether group 0 is settled, and the service for logs, if there is one, knows the cluster's members."""
+    """Tell whether group 0 has a settled leader, and the distributed log service, if any, knows the members."""
     log_reports = reports(frame).values()
     if log_reports and not any(report.members for report in log_reports):
         return False

@@ -1,4 +1,8 @@
-"""Decodes the status answers of one node (`node.status.wire` encodes them)."""
+"""Decodes the status answers of one node (`node.status.wire` encodes them).
+
+Each group is one *row* of an answer. An answer has a rising number, its *token*. A request sends the last token as
+`since`, and gets a *delta*: only the rows that have changed after that answer.
+"""
 
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
@@ -27,7 +31,7 @@ class StatusView:
     """The newest complete snapshot of one node, built from its answers."""
 
     def __init__(self, shown: int = GROUPS_MAX) -> None:
-        """A snapshot has the groups below `shown`. The others belong to partitions."""
+        """Snapshots include only the groups with a number below `shown`. Higher groups belong to log partitions."""
         self._shown = shown
         self.token = 0
         """The token to send as `since`; 0 asks for all rows."""
@@ -43,9 +47,10 @@ class StatusView:
         self._groups = {}
 
     def take(self, document: object) -> NodeSnapshot | None:
-        """Return the complete snapshot after an answer; None if the answer builds on another one.
+        """Merge an answer into the view, and return the complete snapshot.
 
-        Raises `msgspec.ValidationError` if it is malformed. Then the view does not change.
+        Return None for an answer that is out of date, or is a delta to an answer that we lack. Raises
+        `msgspec.ValidationError` for a malformed one. In these cases the view does not change.
         """
         snapshot = msgspec.convert(document, NodeSnapshot)
         answer = msgspec.convert(document, _Answer)
