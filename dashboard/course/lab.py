@@ -1,4 +1,9 @@
-"""Where the experiments of a lesson run: a directory, the real `raftdeck`, and perhaps a cluster."""
+"""The lab, where the experiments of a lesson run: a directory, the real `raftdeck`, and perhaps a cluster.
+
+A *shape* is the configuration of a lesson's cluster (`LessonCluster`). A cluster is *hurried* if its shape has slow
+motion, but it starts at full speed, so that earlier steps can be replayed quickly. It is *disturbed* if somebody other
+than the lesson has changed it. A *frame* is the status of the whole cluster at one moment.
+"""
 
 import contextlib
 import glob
@@ -104,13 +109,15 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
         """Fill in the bounds of the election timeout that the lesson does not give."""
         timeout_min_ms = self.election_ms_min or self.election_ms or USUAL_TIMERS.election_ms_min
         timeout_max_ms = USUAL_TIMERS.election_ms_max
+        # The usual maximum does not apply to `election_ms`, and must not be below the minimum.
         if self.election_ms or timeout_min_ms > timeout_max_ms:
             timeout_max_ms = min(2 * timeout_min_ms, TIMER_MS_MAX)
         force_setattr(self, "election_ms_min", timeout_min_ms)
         force_setattr(self, "election_ms_max", self.election_ms_max or timeout_max_ms)
 
     def spec(self, name: str, data_dir: Path) -> ClusterSpec:
-        """Return the cluster. Raises `CommandError` (usage) if the keys do not fit together."""
+        """Return the spec from which to launch the cluster. Raises `CommandError` (usage) if keys conflict."""
+        # A `ScenarioCluster` checks and converts the keys. It has no `writer`, and its own defaults in place of None.
         fields = {
             key: value
             for key, value in asdict(self).items()
@@ -120,11 +127,13 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
         shape = ScenarioCluster(**fields)
         shape.check("the lesson")
         settings = shape.settings()
+        # Keep the usual heartbeat, provided that it is shorter than the election timeout.
         if self.election_ms is None and self.election_ms_min > USUAL_TIMERS.heartbeat_ms:
             settings["heartbeat_ms"] = USUAL_TIMERS.heartbeat_ms
         if self.segment_kib is None:
-            del settings["wal"]
+            del settings["wal"]  # use the log of `raftdeck up`, not a scenario's
         spec = ClusterSpec(name, data_dir, self.nodes, **settings)
+        # Slow emulated hardware may lengthen the default timers, but not those that the lesson has chosen.
         if spec.hardware and timers_of(spec) == USUAL_TIMERS:
             return replace(spec, **max(USUAL_TIMERS, fitting_timers(spec.hardware))._asdict())
         return replace(spec, keeps_timers=True)
@@ -136,7 +145,10 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Lab(Closing):
-    """For one thread; only `interrupt` and `disturb` may come from another one. The cluster ends with this process."""
+    """Runs a lesson's commands in one directory, and owns the lesson's cluster, which ends with this process.
+
+    For one thread; only `interrupt` and `disturb` may come from another one.
+    """
 
     def __init__(
         self,
@@ -146,7 +158,7 @@ class Lab(Closing):
         hurried: bool = False,
         keep: Callable[[Path], None] = lambda _: None,
     ) -> None:
-        """Start the cluster, if there is a `shape`; see `begin_with`. Raises `CommandError`.
+        """Open a lab in `directory`, and start a cluster if there is a `shape`. Raises `CommandError`.
 
         `keep` gets the data directory of each used cluster after its end, before it is removed.
         """
@@ -162,12 +174,13 @@ class Lab(Closing):
         """Whether a lesson has begun to work with the cluster."""
         self.is_restoring = False
         """Whether the player is making the state that a slide needs on a new cluster."""
-        self._places = 0
-        self._child: subprocess.Popen[str] | None = None
+        self._places = 0  # how many paths `place` has returned
+        self._child: subprocess.Popen[str] | None = None  # the command that runs now
         self._is_interrupted = False
-        self._initial_files = set(directory.iterdir())
+        self._initial_files = set(directory.iterdir())  # `begin_with` removes all others
         self.measured: list[Measured] = []
-        """The figures that experiments with knobs have printed."""
+        """The metrics that experiments with `raftdeck tune` have printed."""
+        # `_running` closes the current cluster and its clients. `_open` also ends the clusters that commands started.
         with contextlib.ExitStack() as opening:
             opening.callback(self._end_clusters)
             self._running = opening.enter_context(contextlib.ExitStack())
@@ -181,10 +194,12 @@ class Lab(Closing):
         self.is_hurried = hurried and shape.slow
         spec = shape.spec(self.name, self.directory / CLUSTER)
         spec = replace(spec, slow=shape.slow and not hurried)
+        # Callbacks run in reverse order, so this one runs after the cluster has ended.
         self._running.callback(self._keep_if_used, spec.data_dir)
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
         self._running.enter_context(self.cluster.as_step(STEP))
         self.cluster.wait_ready(PATIENCE_S)
+        # A hurried cluster becomes slow later, so its client needs the long timeouts from the start.
         endpoints = replace(self.cluster.endpoints(), slow=shape.slow)
         self.client: Client = self._running.enter_context(Client(endpoints, timeout_for(endpoints)))
         self.stage = LabStage(self)
@@ -194,13 +209,14 @@ class Lab(Closing):
             self.answer(self.client.put_nowait(b"lesson", b"on", PATIENCE_S))
 
     def _keep_if_used(self, data_dir: Path) -> None:
+        """Pass an ended cluster's directory to the `keep` callback, unless no lesson has used the cluster."""
         if self.is_used:
             self._keep(data_dir)
 
     def begin_with(self, shape: LessonCluster | None, *, hurried: bool = False) -> None:
         """Reset the lab to an empty cluster of this shape, without files of earlier steps. Raises `CommandError`.
 
-        A fitting cluster that is still unused stays. A `hurried` cluster begins without slow motion.
+        The current cluster stays if it has this shape and is untouched. A `hurried` one begins without slow motion.
         """
         needs_hurry = hurried and shape is not None and shape.slow
         has_right_cluster = shape == self.shape and self.is_hurried == needs_hurry
@@ -230,7 +246,7 @@ class Lab(Closing):
 
     @contextlib.contextmanager
     def restoring(self) -> Iterator[None]:
-        """Set `is_restoring` for a block."""
+        """Set `is_restoring` during a `with` block, so that the dashboard does not show the restart as a failure."""
         self.is_restoring = True
         try:
             yield
@@ -256,14 +272,17 @@ class Lab(Closing):
             self.is_disturbed = True
 
     def _marks(self) -> tuple[tuple[int, int], set[int]] | None:
-        """Return the supervisor with its count of changes, and the nodes that run. None: the cluster is down."""
+        """Return what `left_alone` compares; None if the cluster is down.
+
+        That is the supervisor's pid with its count of requests that changed the cluster, and the running nodes.
+        """
         try:
             with Control(self.cluster.run_dir) as control:
                 hello = control.greet()
             nodes = self.cluster.last_frame().nodes
         except CommandError:
             return None
-        running = {part.node for part in nodes if part.process.state is ProcessState.RUNNING}
+        running = {node.node for node in nodes if node.process.state is ProcessState.RUNNING}
         return (hello.pid, hello.changes), running
 
     @override
@@ -272,7 +291,7 @@ class Lab(Closing):
         self._open.close()
 
     def _end_clusters(self) -> None:
-        """End the clusters that the learner has started in the lab's directory."""
+        """End every running cluster whose data is in the lab's directory, such as one from a learner's `up`."""
         for run in list_runs():
             if run.holder and Path(run.holder.data_dir).is_relative_to(self.directory):
                 with contextlib.suppress(CommandError):  # it has just ended
@@ -284,7 +303,7 @@ class Lab(Closing):
         return path if (path := self.directory / SOURCE).is_dir() else None
 
     def place(self) -> Path:
-        """Return the path for a new directory."""
+        """Return a new numbered path in the lab's directory, for the files of one experiment."""
         self._places += 1
         return self.directory / f"{self._places:03d}"
 
@@ -316,6 +335,7 @@ class Lab(Closing):
             self.check_interrupt()
             return condition(frame)
 
+        # A parsed condition has a function `missing`, with which the timeout error names the part that is false.
         is_met.missing = getattr(condition, "missing", None)  # type: ignore[attr-defined]  # for the error
         return self.cluster.wait_for(is_met, timeout_s or PATIENCE_S)
 
@@ -340,7 +360,8 @@ class Lab(Closing):
             return child.wait()
 
     def must(self, line: str, *, also: int = 0) -> str:
-        """Run a command that must succeed or exit with `also`, and return its output. Raises `CommandError`."""
+        """Run a command, and return its output. Raises `CommandError` unless its exit code is 0 or `also`."""
+        # Some faults need the scenario player instead of a `raftdeck` process; see `CommandLine.needs_player`.
         if self.plays(parsed := CommandLine.parse(line)):
             lines = list(self.stage.lines(Step(do=parsed.shared)))
             return "\n".join(lines[1:])  # the first line repeats the command
@@ -354,7 +375,8 @@ class Lab(Closing):
     def hand_over(self, line: str, say: Callable[[str], object] = lambda _: None) -> int:
         """Run a command that the learner has typed, on the terminal and in the learner's directory.
 
-        `say` is told of each path that means a file of the lab. Ctrl-C ends only this command.
+        Return its exit code. An argument that names a file which only the lab has is replaced by that file's path,
+        and `say` gets a note about it. Ctrl-C ends only this command.
         """
         words = _words(line, Path(), self.directory)
         lab_files = {word: path for word in words if (path := self._lab_file(word))}
@@ -368,7 +390,8 @@ class Lab(Closing):
         return child.returncode
 
     def _lab_file(self, word: str) -> Path | None:
-        """Return the lab's file for a relative path that the learner's directory lacks."""
+        """Return the lab's file that a command's argument names; None unless only the lab has such a file."""
+        # Without a slash or a dot, the word may be a subcommand. With "..", it could lead out of the lab.
         is_relative_path = (
             ("/" in word or "." in word) and not os.path.isabs(word) and ".." not in word
         )
@@ -387,13 +410,17 @@ class Lab(Closing):
     def _process(
         self, words: list[str], directory: Path, output: int | None, errors: int | None
     ) -> Iterator[subprocess.Popen[str]]:
-        """Run `raftdeck` for the duration of a `with` block. Its environment points it at the lab's cluster and directory."""
+        """Run `raftdeck` during a `with` block, with an environment that selects the lab's cluster and directory.
+
+        `output` and `errors` are its stdout and stderr. With None, it runs on the terminal, as the learner's command.
+        """
         environment = module_environment([self.directory / SOURCE_PATH]) | {
             "RAFTDECK_CLUSTER": self.name,
             "RAFTDECK_NAME": self.name,
             "RAFTDECK_DATA": str(self.directory / CLUSTER),
             "XDG_STATE_HOME": str(self.directory),
         }
+        # The lesson's own commands must fit a slide, and their events name the lesson as the cause.
         if output is not None:
             environment |= {"COLUMNS": str(COLUMNS), STEP_VARIABLE: STEP}
         with subprocess.Popen(
@@ -408,7 +435,7 @@ class Lab(Closing):
         ) as child:
             self._child = child
             try:
-                self.check_interrupt()
+                self.check_interrupt()  # an interrupt just before `_child` was set could not end it
                 yield child
             finally:
                 self._child = None
@@ -416,7 +443,7 @@ class Lab(Closing):
 
 
 def _words(line: str, *directories: Path) -> list[str]:
-    """Split a command as a shell does, and expand each word with a `*`. Raises ValueError."""
+    """Split a command into arguments as a shell does, and expand `*` in `directories`. Raises ValueError."""
     words: list[str] = []
     for word in shlex.split(line.removeprefix("raftdeck ")):
         words += _expand(word, directories) if "*" in word else [word]

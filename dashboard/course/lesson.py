@@ -7,6 +7,9 @@
 
 The answer to a question is never in the file. The player reads it from the output that the learner has just
 seen. docs/how-to/write-a-lesson.md explains every key.
+
+Each step is one *slide*. A *part* is a run of steps that can be played alone. A *term* is a technical word that a step
+introduces. A *scenario* is a scripted chaos test; lessons share its commands and some keys of its steps.
 """
 
 import math
@@ -129,14 +132,17 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, 
             return [scenario_step]
         *earlier, last = lines
         has_fault_keys = self.name or self.when or self.optional or self.seed is not None
-        if has_fault_keys or last.shared:
+        if has_fault_keys or last.shared:  # `shared`: scenarios have this command too
             return [*earlier, replace(scenario_step, do=_as_step_command(last))]
         # A scenario cannot run this command, so its delay and its expectation become steps around it.
         around = (script.Step(at=self.at), last, replace(scenario_step, at=0))
         return [*earlier, *(action for action in around if action != script.Step())]
 
     def played(self) -> list[tuple[CommandLine | script.Step, bool]]:
-        """Return each action of `scripted`, and whether it may fail because its exit code answers `ask`."""
+        """Return each action of `scripted`, and whether it may fail.
+
+        Only the last command of a question may, because its failure can be the answer. With `show`, none may.
+        """
         commands = [
             action for action in self.scripted if isinstance(action, CommandLine) or action.do
         ]
@@ -144,7 +150,7 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, 
         return [(action, action is answering_command) for action in self.scripted]
 
     def measured(self, output: str) -> str | None:
-        """Return the answer that the output gives: a choice, or a number as it is printed."""
+        """Return the answer to `ask` that the output gives: a choice, or a number as printed; None if it has none."""
         if self.number:
             found = re.search(self.number, output, re.MULTILINE)
             return found[1] if found and number_of(found[1] or "") is not None else None
@@ -198,6 +204,7 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         start = starts[part_index]
         end = ends[part_index]
         first, *others = self.step[start:end]
+        # The part starts on the last cluster that is configured up to its first step.
         shapes = [self.cluster, *(step.cluster for step in self.step[: start + 1] if step.cluster)]
         return replace(
             self,
@@ -215,7 +222,7 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         return len(self.step) + 1 + bool(self.production)
 
     def outline(self) -> list[str]:
-        """Return the first words of each slide."""
+        """Return a table of contents: the first words of each slide."""
         texts = []
         for step in self.step:
             actions = " ".join((*step.do, step.show, step.expect))
@@ -227,7 +234,7 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         return [widths.shorten(unmarked(text), 72) for text in texts]
 
     def unknown_after(self, steps: int) -> frozenset[str] | None:
-        """Return the terms that are still unexplained after so many steps; None if the lesson introduces no terms."""
+        """Return the terms that are still unexplained after the first `steps` steps; None if no step introduces any."""
         if not any(step.introduces for step in self.step):
             return None
         return frozenset(term for step in self.step[steps:] for term in step.introduces)
@@ -248,6 +255,7 @@ class PartPath(PosixPath):
 
 def number_of(text: str) -> float | None:
     """Read a number such as "1,500", "0.3" or "20k". None if it is no finite number from 0 upwards."""
+    # The whole part has commas between thousands, or has plain digits, or is empty as in ".5".
     found = re.fullmatch(r"(\d{1,3}(?:,\d{3})+|\d{1,15}|(?=\.))(\.\d+)?([kM]?)", text.strip())
     if found is None:
         return None
@@ -257,7 +265,10 @@ def number_of(text: str) -> float | None:
 
 
 def uses(text: str, term: str) -> bool:
-    """Tell whether a text has a term in any form: "entry" is in "Entries", and "vote" in "voting"."""
+    """Tell whether a text has a term in any form: "entry" is in "Entries", and "vote" in "voting".
+
+    It looks for a word that begins with the term's stem, which is the term without a final "e" or "y".
+    """
     return re.search(rf"\b{re.escape(term.rstrip('ey'))}", text, re.IGNORECASE) is not None
 
 
@@ -286,16 +297,17 @@ def _for_authors(message: str) -> str:
 
 
 def _as_step_command(line: CommandLine) -> Command:
-    """Return a line as a scenario's command, which keys such as `when` need. Raises `CommandError` if scenarios lack it."""
+    """Convert a line to the `do` of a scenario's step. Raises `CommandError` if scenarios lack this command."""
     if line.text.startswith("kv "):
         raise UsageError(
             f"{line.text!r}: only a fault can have `name`, `when`, `optional` or `seed`; remove it"
         )
-    return line.shared or parse_command(line.text)  # this raises the reason
+    # `shared` is None if parsing has failed. Parsing again then raises the error that says why.
+    return line.shared or parse_command(line.text)
 
 
 def _needs_cluster(lesson: Lesson) -> bool:
-    """Tell whether the steps act on a cluster, and do not start one themselves."""
+    """Tell whether a lesson without [cluster] needs the default one: its steps use one, but start or name none."""
     lines = [
         command.removeprefix("raftdeck ")
         for step in lesson.step
@@ -306,6 +318,7 @@ def _needs_cluster(lesson: Lesson) -> bool:
     uses_cluster = any(
         re.match(_OF_CLUSTER, line) or CommandLine.parse(line).shared for line in lines
     )
+    # Without `answers`, `expect` is a condition on the cluster.
     return uses_cluster or any(step.expect and not step.answers for step in lesson.step)
 
 
@@ -329,7 +342,8 @@ def _check(lesson: Lesson) -> None:
         raise ValueError("only the texts of a step can have a statement in [[ ]]")
     names: set[str] = set()
     for number, step in enumerate(lesson.step, 1):
-        if step.part or step.cluster:  # the names of earlier steps end here
+        # A part can be played alone, and a new cluster is empty. So neither can refer to earlier steps by name.
+        if step.part or step.cluster:
             names = set()
         try:
             _check_cluster(step.cluster)
@@ -344,7 +358,7 @@ def _check(lesson: Lesson) -> None:
 
 
 def _check_scripted(step: Step, lesson: Lesson, names: set[str]) -> None:
-    """Check a step's actions by the rules of scenarios. `names` are those of earlier steps."""
+    """Check the actions of a step that the scenario player will run. They may refer to the `names` of earlier steps."""
     for action in step.scripted:
         if isinstance(action, CommandLine):
             if action.needs_player(names):
@@ -387,6 +401,7 @@ def _check_parts(lesson: Lesson) -> None:
 def _check_terms(step: Step, unknown: frozenset[str]) -> None:
     """Check that a step explains the terms that it introduces, and uses none that is still `unknown`."""
     for term in step.introduces:
+        # `uses` searches for this stem, and a shorter one would match almost any text.
         if len(term.rstrip("ey")) < 2 or not uses(step.say, term):
             raise ValueError(f"`introduces` has {term!r}, so `say` must explain that word")
     text = " ".join((step.say, step.ask, *step.answers, step.then))

@@ -1,4 +1,7 @@
-"""The experiments about one write-ahead log, on the disk of the lab: the BookKeeper workshop, measured."""
+"""The experiments about one write-ahead log, on the disk of the lab: the BookKeeper workshop, measured.
+
+An experiment yields the lines that the learner sees. A *policy* (`SyncPolicy`) says how the log batches and syncs.
+"""
 
 import shutil
 import signal
@@ -53,6 +56,7 @@ def store(lab: Lab) -> Iterator[str]:
         kv.put_many({b"a": b"1", b"b": b"2"})
         kv.delete(b"a")
     yield f"{'byte':>6}  {'frame':<10}  {'entries':>7}  {'bytes':>5}"
+    # One row for each of the log's newest frames, up to eight.
     for sight in newest(OsFilesystem(), str(directory), 8):
         header = sight.header
         assert header is not None, "written a moment ago"
@@ -68,6 +72,7 @@ def crash(lab: Lab, first: Annotated[str, Meta(pattern="^(log|answer)$")]) -> It
     lost = 0
     for _ in range(3):
         directory = lab.place()
+        # `first` says what the writer does first. With --unsafe, it answers before the key is in the log.
         acknowledged = kill_writer(directory, 1_500, ["--unsafe"] if first == "answer" else [])
         with DurableKV(OsFilesystem(), str(directory)) as kv:
             found = sum(
@@ -79,7 +84,10 @@ def crash(lab: Lab, first: Annotated[str, Meta(pattern="^(log|answer)$")]) -> It
 
 
 def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
-    """Kill the writer once it has acknowledged `after` keys. Return the last number it printed."""
+    """Run a process that writes keys to a store in `place`, and kill it once it has acknowledged `after` keys.
+
+    It prints the number of each acknowledged key. Return the last number that is certainly complete.
+    """
     command = [sys.executable, "-P", "-m", DurableKV.__module__, "write", str(place), *options]
     last = 0
     with subprocess.Popen(
@@ -92,10 +100,10 @@ def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
                     break
         finally:
             writer.kill()
-        rest = writer.stdout.read().split()
+        unread = writer.stdout.read().split()  # it went on writing until the signal arrived
     if writer.returncode != -signal.SIGKILL:
         raise CommandError(Exit.UNFIT, f"the writer ended by itself, with {writer.returncode}")
-    return int(rest[-2]) if len(rest) > 1 else last  # the last line may be cut
+    return int(unread[-2]) if len(unread) > 1 else last  # the last line may be cut
 
 
 # ---- writers that wait -------------------------------------------------------------------------
@@ -103,6 +111,7 @@ def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
 
 def little(lab: Lab) -> Iterator[str]:
     """Measure L, λ and W."""
+    # Little's law says L = λ × W: the number of waiting writers is the rate of writes times the wait of each.
     results: dict[int, list[tuple[float, float, float]]] = {
         writers: [] for writers in (1, 2, 4, 8, 16)
     }
@@ -136,12 +145,16 @@ def tuning(lab: Lab) -> Iterator[str]:
 def _measure_writers(
     directory: Path, writers: int, policy: SyncPolicy | None
 ) -> tuple[float, float, float]:
-    """Let `writers` threads each put in a loop for `SECONDS`. Return writes per second, mean wait in seconds, and syncs per second."""
+    """Let `writers` threads write to a new store for `SECONDS`, each with one write at a time.
+
+    Return the writes per second, the mean wait of a write in seconds, and the syncs per second.
+    """
     waits: list[float] = []
     # On a busy machine threads take long to start and to end. That time has fewer writers, so it does not count.
     ready = threading.Barrier(writers)
 
     def write(number: int) -> float:
+        """Write this thread's key in a loop, and record each wait. Return the seconds that the loop took."""
         ready.wait()
         began = now = time.perf_counter()
         while now - began < SECONDS:
@@ -168,7 +181,7 @@ def _measure_writers(
 
 @dataclass(frozen=True, slots=True, order=True)
 class Trial:
-    """One measurement. `rate` is records per second; `calls` are system calls."""
+    """One measurement of a policy. Trials sort by `rate`, in records per second. `calls` are system calls."""
 
     rate: float
     syncs: int
@@ -196,7 +209,9 @@ def compare(
             f"{widths.ljust(name, width)}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
             f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
         )
+    # Name each feature that a policy asked for and did not get, once.
     yield from dict.fromkeys(line for median in medians for line in median.missing)
+    # A difference from the first row counts only if the two ranges of rates do not overlap.
     baseline, *others = trials_by_row
     low = min(trials_by_row[baseline]).rate
     high = max(trials_by_row[baseline]).rate
@@ -230,15 +245,17 @@ def trial(place: Path, policy_text: str, records: int) -> Trial:
     log, _ = Log.open(fs, str(place), OWNER, OpenOptions(policy, clock=time.monotonic_ns))
     try:
         index = _warm_up(log, policy)
-        syncs = log.stats().syncs
-        calls = fs.calls.total
+        syncs_before = log.stats().syncs
+        calls_before = fs.calls.total
         began = time.perf_counter()
         _write(log, index, records)
         rate = records / (time.perf_counter() - began)
         cached = sum(map(cached_bytes, place.glob("*.wal")))
         stats = log.stats()
         missing = tuple(map(str, stats.missing))
-        return Trial(rate, stats.syncs - syncs, fs.calls.total - calls, cached, missing)
+        return Trial(
+            rate, stats.syncs - syncs_before, fs.calls.total - calls_before, cached, missing
+        )
     finally:
         log.abort()
         shutil.rmtree(place, ignore_errors=True)
@@ -252,6 +269,7 @@ def _warm_up(log: Log, policy: SyncPolicy) -> int:
     _write(log, 1, BATCH)
     index = 1 + BATCH
     if policy.prepare == "recycle":
+        # Write quarters of a segment until the log is in segment 4. Everything is in group 0 and term 1.
         while log.head_number < 4:
             log.append([batch_record(0, 1, index, [bytes(RECYCLED_BYTES // 4)])]).wait()
             index += 1
@@ -266,6 +284,7 @@ def _write(log: Log, index: int, count: int) -> None:
     body = b"x" * RECORD_BYTES
     for start in range(index, index + count, BATCH):
         indexes = range(start, min(start + BATCH, index + count))
+        # Each record has one entry, of group 0 and term 1.
         log.append([batch_record(0, 1, number, [body]) for number in indexes]).wait()
 
 

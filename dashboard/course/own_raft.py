@@ -67,7 +67,10 @@ _GIVEN: Final = {
 
 
 def methods(source: str) -> dict[str, ast.FunctionDef]:
-    """Return the methods that the learner writes, by name: those between the first and the last `# ----` heading."""
+    """Return the methods that the learner writes, by name: those between the first and the last `# ----` heading.
+
+    In a node's source, such a comment begins each section. The last one begins the code that is not Raft.
+    """
     heading_lines = [
         number for number, line in enumerate(source.splitlines(), 1) if re.match(r" +# ---- ", line)
     ]
@@ -87,6 +90,7 @@ def skeleton() -> str:
         stub = [" " * 8 + _GIVEN[name]] if name in _GIVEN else []
         docstring_end = method.body[0].end_lineno
         lines[docstring_end : method.end_lineno] = stub
+    # The first string in triple quotes is the module docstring.
     return re.sub(r'(?s)""".*?"""', _SKELETON_DOC, "\n".join(lines), count=1) + "\n"
 
 
@@ -101,7 +105,10 @@ def excerpt(name: str, node: str = "reference") -> list[str]:
 
 
 def copy(which: str, directory: Path) -> Path:
-    """Write one of `FILES` as a program. It never replaces a file. Raises `CommandError`."""
+    """Write the example `which`, a key of `FILES`, into a directory for the learner, and return its path.
+
+    It never replaces a file. Raises `CommandError`.
+    """
     path = directory / FILES[which]
     source = skeleton() if which == "skeleton" else _SOURCES[which].read_text(encoding="utf-8")
     write_output(path, SCRIPT if source.startswith("#!") else SOURCE, source)

@@ -2,6 +2,11 @@
 
 While the player waits for them, people may do anything to the cluster. It notices that, and restores the state that
 the next step needs (`restore.py`). If they change the cluster during an experiment, it repeats that step.
+
+The *lab* has the lesson's directory and cluster; it is *disturbed* after such a change. *Slides* count from 1: one for
+each step, then the text about production systems if there is one, then the exercise. A *statement* is a claim about
+the cluster in a step's text, such as [[n1 leads]]. A step's `proof` has patterns that its output must match. In a
+lesson for beginners, the *unknown terms* are the words that it has not introduced yet; other lessons have None.
 """
 
 import contextlib
@@ -40,14 +45,14 @@ Tone = Literal["text", "heading", "question", "answer", "warning"]
 
 
 class Audience(Protocol):
-    """A method that waits for a person raises KeyboardInterrupt if the person leaves."""
+    """Where a lesson is shown. A method that waits for a person raises KeyboardInterrupt if the person leaves."""
 
     @property
     def is_attended(self) -> bool:
         """Whether a person is there, who may have changed the cluster."""
 
     def say(self, text: str, tone: Tone = "text") -> None:
-        """Show paragraphs. Their line breaks mean nothing."""
+        """Show paragraphs of text, wrapped anew for the screen."""
 
     def show(self, line: str) -> None:
         """Show one line of an experiment's output."""
@@ -56,7 +61,7 @@ class Audience(Protocol):
         """Show one line about messages or logs, unless the dashboard draws them."""
 
     def draw(self, frame: ClusterFrame, unknown: frozenset[str]) -> None:
-        """Show the stage without these terms, unless the dashboard does."""
+        """Show a picture of the cluster without the `unknown` terms, unless the dashboard already shows one."""
 
     def begin(self, step: Step) -> None:
         """Prepare for a step, before its first text."""
@@ -73,7 +78,7 @@ class Audience(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One question as it went. `measured` is None if the output had no answer."""
+    """A question with the audience's prediction and the measured answer, which is None if the output had none."""
 
     question: str
     unit: str
@@ -84,6 +89,7 @@ class Answer:
 
     @override
     def __str__(self) -> str:
+        """Return the sentences that the audience sees: the prediction, the measurement, and how they compare."""
         unit = f" {self.unit}".rstrip()
         label = "Simulated" if self.is_simulated else "Measured"
         measured = f"{label}: {self.measured}{unit}." if self.measured else f"{label}: –."
@@ -99,9 +105,9 @@ class Answer:
         actual = number_of(self.measured)
         if self.predicted == self.measured or (guess is not None and guess == actual):
             return "Your prediction was right."
-        if guess is None or actual is None:
+        if guess is None or actual is None:  # the answers are choices, not numbers
             return "Your prediction was wrong."
-        if not guess or not actual:
+        if not guess or not actual:  # zero has no ratio to another number
             return f"Your prediction was too {'high' if guess else 'low'}."
         factor = max(guess / actual, actual / guess)
         direction = "high" if guess > actual else "low"
@@ -129,15 +135,17 @@ def play(
             run.pause()
         if lesson.production and start < lesson.slides:
             reached(lesson.slides - 1)
+            # A slide after the last step only ends all faults and checks the cluster. Its text follows here.
             yield from run.slide(lesson.slides - 1)
             audience.say("What production systems do", "heading")
             audience.say(lesson.production)
             run.pause()
         reached(lesson.slides)
+        # The exercise needs a healthy cluster. The slide about production has left one, if it was played undisturbed.
         if start == lesson.slides or lab.is_disturbed or not lesson.production:
             yield from run.slide(lesson.slides)
     except (OSError, WalError, ClientError) as error:
-        if isinstance(error, OSError) and is_of_output(error):
+        if isinstance(error, OSError) and is_of_output(error):  # printing failed, not the lab
             raise
         why = f"the lesson {lesson.name} cannot continue: {error}; see: raftdeck doctor"
         raise CommandError(Exit.UNFIT, why) from None
@@ -155,7 +163,9 @@ class _Run:
     is_lab_current: bool
     """Whether the lab is as the slides before the next one have left it."""
     _answers: list[Answer] = field(default_factory=list)
+    """The answers of the current try at a slide."""
     _may_repeat: bool = False
+    """Whether the current slide still has its one second try after a failure."""
 
     def pause(self) -> None:
         """Wait for the audience, and notice what it does to the cluster meanwhile."""
@@ -167,7 +177,7 @@ class _Run:
         return self.lab.left_alone() if self.audience.is_attended else contextlib.nullcontext()
 
     def slide(self, number: int) -> Iterator[Answer]:
-        """Play a slide until nobody disturbs it.
+        """Play a slide, and yield its answers. Repeat it as long as somebody changes the cluster meanwhile.
 
         Not every change is noticed, such as a write from another terminal. So with people present, a step
         that fails gets a second try on a restored cluster.
@@ -190,8 +200,9 @@ class _Run:
             self._prepare(number)
             if number <= len(self.lesson.step):
                 self._play_step(number)
-            elif self.lab.shape is not None:
+            elif self.lab.shape is not None:  # after the last step of a lesson with a cluster
                 _heal(self.lab, self.audience)
+                # Only the first slide after the steps checks that no acknowledged write was lost.
                 if self.lab.shape.has_writer and number == len(self.lesson.step) + 1:
                     _read_back(self.lab, self.audience)
         except (DisturbedError, CommandError, ClientError, OSError) as error:
@@ -217,9 +228,10 @@ class _Run:
             with lab.restoring():
                 restore(self.lesson, number, lab)
             self.is_lab_current = True
-            return
+            return  # `restore` has run the step's `before` too
         lab.is_used = True
         for line in step.before:
+            # A lesson for beginners hides the command, which may have words that it has not introduced.
             audience.progress(
                 f"preparing: {line}" if self.lesson.unknown_after(number) is None else "working …"
             )
@@ -274,7 +286,10 @@ class _Run:
         self._prepare(number)
 
     def _report_answer(self, step: Step, predicted: str | None, output: str) -> bool:
-        """Show and record the measured answer. Return whether it is the one that the step expects."""
+        """Show and record the measured answer. Return whether it is the one that the step expects.
+
+        If it is not, and the slide still has a second try, raise `CommandError` so that `slide` repeats it.
+        """
         measured = step.measured(output)
         is_expected = measured is not None and step.expect in ("", measured)
         question = " ".join(unmarked(step.ask).split())
@@ -294,7 +309,7 @@ class _Run:
 def _run_experiment(
     step: Step, lab: Lab, audience: Audience, unknown_terms: frozenset[str] | None
 ) -> str:
-    """Run and show the experiment of a step. Return its output without the commands."""
+    """Run and show the experiment of a step. Return its output without the commands, to search it for the answer."""
     earlier_messages = _messages(step, lab)
     output = []
     for line in _output(step, lab, audience):
@@ -304,6 +319,7 @@ def _run_experiment(
     output = [line for line in output if not line.startswith("$ ")]
     if step.messages or step.logs:
         for line in _await_messages_and_logs(step, lab, earlier_messages, output):
+            # Beginners get the picture below instead of these lines.
             if unknown_terms is None:
                 audience.show_drawn(line)
             output.append(line)
@@ -313,20 +329,29 @@ def _run_experiment(
 
 
 def _messages(step: Step, lab: Lab) -> list[MessageRecord]:
-    """Return the recorded messages that a step selects. The request also makes the nodes record their appends."""
+    """Return the recorded Raft messages that `step.messages` selects.
+
+    `watch_s` also makes the nodes record all messages from now on. Otherwise they record only votes and rejections.
+    """
     return chosen(lab.cluster.messages(watch_s=PATIENCE_S), step.messages) if step.messages else []
 
 
 def _await_messages_and_logs(
     step: Step, lab: Lab, earlier: list[MessageRecord], command_output: list[str]
 ) -> list[str]:
-    """Return the lines for the step's messages and logs, once no message is in flight and every `proof` matches."""
+    """Return the lines that show the step's Raft messages and the nodes' logs.
+
+    First wait until none of those messages is in flight, and the output matches every pattern of `step.proof`.
+    `earlier` are the messages from before the step. A message's `fate` says what became of it, such as "held".
+    """
     earlier_fates = {record.sequence: record.fate for record in earlier}
     lines: list[str] = []
 
     def is_complete(frame: ClusterFrame) -> bool:
+        """Update `lines` from this frame, and tell whether the wait is over."""
         records = _messages(step, lab)
-        # A message belongs to this step if it is new, or if its fate has changed, as after a release.
+        # A message belongs to this step if it is new, or if its fate has changed, as when a held one is released.
+        # One that was already in flight belongs to the step before.
         new = [
             record
             for record in records
@@ -338,7 +363,7 @@ def _await_messages_and_logs(
         is_proved = all(re.search(pattern, output, re.MULTILINE) for pattern in step.proof)
         return is_proved and not any(record.fate == "under way" for record in new)
 
-    with contextlib.suppress(WaitTimeoutError):  # the caller names the proof that is missing
+    with contextlib.suppress(WaitTimeoutError):  # `_play_step` reports the unmatched pattern
         lab.wait_for(is_complete)
     return lines
 
@@ -348,14 +373,15 @@ def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
     for action, is_answer in step.played():
         if not isinstance(action, CommandLine):
             yield from _scenario_output(action, step.only, lab)
-        elif lab.plays(action):
+        elif lab.plays(action):  # a fault that only the scenario player can inject
             yield from _scenario_output(script.Step(do=action.shared), step.only, lab)
         else:
             yield f"$ raftdeck {action.text}"
             code, last_line = yield from _filtered(lab.run(action.text), step.only, audience)
+            # A command may fail only if its failure answers the question, as "no quorum" can.
             if code and not (is_answer and code in _ANSWERS):
                 raise failure(action.text, code, last_line)
-            if code and step.answers:
+            if code and step.answers:  # the patterns of the choices can match this line
                 yield f"(exit code {code})"
     if step.show:
         audience.progress("simulating …" if step.simulated else "measuring …")
@@ -398,7 +424,7 @@ def _heal(lab: Lab, audience: Audience) -> None:
 
 
 def _read_back(lab: Lab, audience: Audience) -> None:
-    """Check that the cluster has what it acknowledged to the lab's writer."""
+    """Check that the cluster has lost no acknowledged write of the lab's background client. Raises `CommandError`."""
     lost, keys = lab.writer.count_lost()
     if lost:
         raise CommandError(

@@ -31,6 +31,7 @@ def prediction_of(typed: str, step: Step) -> str | None:
     if step.number:
         in_digits = " ".join(_WORDS.get(word.lower(), word) for word in typed.split())
         return _number(in_digits, step.unit)
+    # A choice can be given by its text, its number, its beginning, or some of its words.
     if typed in step.answers:
         return typed
     by_number = {str(number): choice for number, choice in enumerate(step.answers, 1)}
@@ -51,7 +52,7 @@ def _number(typed: str, unit: str) -> str | None:
     digits, multiplier, typed_unit = found.groups(default="")
     digits = re.sub(r"(?<=\d)[ _](?=\d{3}\b)", "", digits.strip())  # "20 000" is 20000
     try:
-        refuse_thousands(digits)
+        refuse_thousands(digits)  # "1.500" can mean 1500 or 1.5
     except ValueError:  # the learner is asked again
         return None
     if re.fullmatch(r"0?,\d+|\d+,\d{1,2}", digits):  # a decimal comma
@@ -61,12 +62,14 @@ def _number(typed: str, unit: str) -> str | None:
     factor = _factor(typed_unit.lower(), unit.lower())
     if value is None or factor is None:
         return None
+    # Keep the learner's spelling, such as "20k", unless the unit must be converted.
     return digits if factor == 1 else f"{value * factor:,.9f}".rstrip("0").rstrip(".")
 
 
 def _factor(typed: str, unit: str) -> float | None:
     """Return the factor that converts the typed unit to the step's unit; None if they measure different things."""
-    singular = unit.removesuffix("s") if len(unit) > 2 else unit
+    singular = unit.removesuffix("s") if len(unit) > 2 else unit  # "ms" is no plural
+    # No unit, or another spelling of the step's unit, such as its first word, needs no conversion.
     if typed in ("", unit, singular, *unit.split()[:1]):
         return 1
     if typed in ("x", "×", "times") and unit in ("", "times"):

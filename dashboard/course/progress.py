@@ -1,4 +1,7 @@
-"""Remembers which lessons a person has finished, and at which slide they left the others."""
+"""Remembers which lessons a person has finished, and at which slide they left the others.
+
+Slides count from 1. A *part* is a section of a lesson that can also be taken alone, so it has its own bookmark.
+"""
 
 import contextlib
 import os
@@ -26,7 +29,7 @@ def finished() -> frozenset[str]:
 
 
 def left_at(lesson: Lesson) -> int | None:
-    """Return the slide at which a lesson continues; None if it begins at its first one."""
+    """Return the slide at which to resume a lesson; None if it was left at its first or last slide, or edited since."""
     bookmark = _read().get(lesson.name, _Bookmark())
     is_valid = 1 < bookmark.slide < lesson.slides and bookmark.texts == _checksum(
         lesson, bookmark.slide
@@ -35,7 +38,10 @@ def left_at(lesson: Lesson) -> int | None:
 
 
 def note_slide(lesson: Lesson, slide: int) -> None:
-    """Remember that a lesson has reached a slide. Its last slide finishes it."""
+    """Remember that a lesson has reached a slide.
+
+    The last slide finishes the lesson. Going on from the last step of a part finishes that part.
+    """
     bookmarks = _read()
     before = bookmarks.get(lesson.name, _Bookmark())
     is_finished = slide == lesson.slides or before.is_finished
@@ -72,6 +78,7 @@ def _checksum(lesson: Lesson, slide: int) -> int:
 
 def _path() -> Path:
     """Return the file of bookmarks, in raftdeck's state directory."""
+    # The data of any cluster is in STATE/clusters/NAME, so the name "x" does not matter.
     return default_data_dir("x").parent.parent / "lessons.json"
 
 

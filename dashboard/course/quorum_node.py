@@ -37,14 +37,17 @@ class Node:
         if not (1 <= self.r <= len(self.names) and 1 <= self.w <= len(self.names)):
             sys.exit(f"give -r and -w from 1 to {len(self.names)}, the number of nodes")
         self.copies: dict[str, Body] = {}
+        # With these two, `unique` makes names that differ from those before a restart.
         self.incarnation = init.get("seed", uuid.uuid4().hex)
         self.count = 0
+        # A round is one message to all nodes. Each open one has its paused request, its quorum, and the replies so far.
         self.rounds: dict[str, tuple[Work, int, dict[str, Body]]] = {}
 
     def coordinate(self, client: str, request: Body) -> Work:
         """Serve a read, write or cas."""
         kind = request["type"]
         key = json.dumps(request["key"])
+        # Each `yield` sends a message to all nodes, and resumes once the given number of them has replied.
         replies = yield {"type": "get", "key": key}, self.r
         copy = max((reply["copy"] for reply in replies), key=lambda copy: copy["version"])
         answer: Body = {"type": f"{kind}_ok"}
@@ -81,12 +84,14 @@ class Node:
 
     def begin_round(self, work: Work, body: Body, quorum: int) -> None:
         """Send a message to all nodes, also to this one."""
+        # A partition leaves rounds open for ever, so forget the oldest one.
         if len(self.rounds) >= OPEN_MAX:
             del self.rounds[next(iter(self.rounds))]
         name = self.unique()
         self.rounds[name] = work, quorum, {}
         for node in self.names:
             self.send(node, body | {"round": name})
+        # A read repair has a quorum of 0, which is reached at once.
         self.check_quorum(name)
 
     def check_quorum(self, name: str) -> None:
@@ -94,6 +99,7 @@ class Node:
         work, quorum, replies = self.rounds[name]
         if len(replies) >= quorum:
             del self.rounds[name]
+            # `coordinate` resumes with the replies. It yields its next round, or ends.
             with suppress(StopIteration):
                 self.begin_round(work, *work.send(list(replies.values())))
 
@@ -126,6 +132,7 @@ def main() -> None:
             sys.exit("the first message must be init")
         else:
             node.receive(src, body)
+        # Only the simulator sends "now". It waits for "done" after each message.
         if "now" in message:
             node.send("raftdeck", {"type": "done", "wake": None, "reset": True})
         sys.stdout.flush()

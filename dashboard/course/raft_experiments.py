@@ -66,6 +66,7 @@ def change_members(lab: Lab, command: str) -> Iterator[str]:
         running = pool.submit(lab.must, command)
         is_over = False
         while not is_over:
+            # The status is read once more after the command has ended, so the final membership is not missed.
             is_over = bool(wait([running], LOOK_S).done)
             current = _membership_text(_leader_state(lab.cluster.frame())) or previous
             if current != previous:
@@ -86,8 +87,9 @@ def _membership_text(state: GroupSnapshot | None) -> str:
     """Describe a node's membership configuration in words; empty without a state."""
     if state is None:
         return ""
-    if state.outgoing:
+    if state.outgoing:  # joint consensus: `outgoing` are the old voters, and `voters` the new ones
         return f"joint, a majority of {_names(state.outgoing)} and one of {_names(state.voters)}"
+    # `incoming` are the future voters. They are learners until they have caught up.
     learners = [node for node in state.incoming if node not in state.voters]
     return f"voters {_names(state.voters)}" + (f", learner {_names(learners)}" if learners else "")
 
@@ -100,12 +102,12 @@ def scenario(lab: Lab, name: str, part: str) -> Iterator[str]:
     """Play the steps of a scenario from the title `part` to the next title, and check what they expect."""
     for step in part_of(name, part):
         lab.check_interrupt()
-        list(lab.stage.lines(replace(step, at=0)))
+        list(lab.stage.lines(replace(step, at=0)))  # play it at once, and discard its output
     yield from ()  # the logs and messages of the step show the result
 
 
 def part_of(name: str, part: str) -> list[Step]:
-    """Return the steps of a scenario that belong to a title. Raises `CommandError` (usage)."""
+    """Return the steps of the scenario `name` from the title `part` to the next title. Raises `UsageError`."""
     parts: dict[str, list[Step]] = {}
     title = ""
     for step in scenarios.load(name).step:
@@ -117,7 +119,7 @@ def part_of(name: str, part: str) -> list[Step]:
 
 
 def chosen(records: Sequence[MessageRecord], words: str) -> list[MessageRecord]:
-    """Return the records that the `messages` of a step select: nodes and kinds, in group 0.
+    """Return the messages of Raft group 0 that match `words`: nodes and kinds of message, as in "n1 vote".
 
     Raises `UsageError` for an unknown kind.
     """
@@ -128,7 +130,10 @@ def chosen(records: Sequence[MessageRecord], words: str) -> list[MessageRecord]:
 
 
 def message_lines(records: Sequence[MessageRecord]) -> list[str]:
-    """Return a line for each message, with repeated ones folded. The fault `net hold` is not named, since the lesson explains it."""
+    """Return a line for each message; repeated ones share a line.
+
+    A line names the fault that hit its message, except `net hold`, which the lesson explains itself.
+    """
     plain = [
         replace(record, fault="") if record.fault.startswith("net hold") else record
         for record in records

@@ -21,7 +21,10 @@ class Presentation:
 
     def __init__(self, lesson_name: str) -> None:
         self.files: list[Path] = []
+        """The recordings that were copied."""
         self.problems: list[str] = []
+        """An error message for each recording that could not be copied."""
+        # The data of any cluster is in STATE/clusters/NAME, so the name "x" does not matter.
         base = default_data_dir("x").parent.parent / "presentations"
         self._directory = base / f"{time.strftime('%Y%m%d-%H%M%S')}-{lesson_name}"
 
@@ -41,12 +44,16 @@ class Presentation:
             return
         self.files.append(path)
         with suppress(OSError):
+            # `_make_room` may later remove only the files in this list.
             names = [self._directory.name, *(file.name for file in self.files)]
             (self._directory / _LIST).write_text("\n".join(names), "utf-8")
             self._make_room()
 
     def _make_room(self) -> None:
-        """Remove the oldest presentations. Files that the teacher has added, copied, renamed or linked stay."""
+        """Remove all but the newest `PRESENTATIONS_MAX` presentations, whose names sort by time.
+
+        Files that the teacher has added, copied, renamed or linked stay.
+        """
         presentations = []
         for listing in sorted(self._directory.parent.glob(f"*/{_LIST}")):
             directory = listing.parent

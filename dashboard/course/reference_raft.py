@@ -284,6 +284,7 @@ def emit(src: str, dest: str, body: Body) -> None:
 
 def load(node: Node, init: Body, page: Body | None) -> bool:
     """Restore a page of the write-ahead log. Ask for the next, or answer init and return True."""
+    # After init, the service wal returns the stored records in pages. `page` is None before the first one.
     if page:
         for record in page["entries"]:
             node.restore(record)
@@ -307,6 +308,7 @@ def main() -> None:
     """Handle messages and timeouts, one at a time, until standard input ends."""
     lines: queue.Queue[str] = queue.Queue()
     line = sys.stdin.readline()
+    # Only the simulator sends "now". In real time, a thread reads the input, so that the loop can time out.
     if line and "now" not in json.loads(line):
         threading.Thread(target=read_lines, args=(lines,), daemon=True).start()
     init, node, is_loaded = {}, Node("", []), False  # until the first message, which is init
@@ -329,6 +331,7 @@ def main() -> None:
             node.report()
             node.flush()
         if clock.virtual_ms is not None:
+            # Tell the simulator that this message is handled, and when the next timeout is due.
             wake = node.deadline * 1000 if is_loaded else None
             emit(node.name, "raftdeck", {"type": "done", "wake": wake, "reset": True})
             sys.stdout.flush()

@@ -7,6 +7,9 @@ because a log does not go back. So the lab starts a new cluster, and the earlier
 This replay is fast. It leaves out what only measures, sends faults to the supervisor without starting a command, and
 switches slow motion off. The statements in the texts check it. If a busy machine causes an election that the script
 does not have, a second replay runs at the lesson's own pace.
+
+The lab is *hurried* while slow motion is off for such a replay. A *statement* is a claim about the cluster in a step's
+text, such as [[n1 leads]]. To *hold* the cluster (`net hold`) stops its messages and timers until they are released.
 """
 
 import contextlib
@@ -46,7 +49,7 @@ _READ_ONLY: Final = re.compile(
 
 
 def origin(lesson: Lesson, number: int) -> tuple[int, LessonCluster | None]:
-    """Return the step from which slide `number` inherits its state, and the cluster on which that begins."""
+    """Return the number of the first step to replay for slide `number`, and the cluster to replay it on."""
     first = 1
     shape = lesson.cluster
     for step_number, step in enumerate(lesson.step[:number], 1):
@@ -61,6 +64,7 @@ def restore(lesson: Lesson, number: int, lab: Lab) -> None:
     first, shape = origin(lesson, number)
     earlier = lesson.step[first - 1 : number - 1]
     goal = lesson.step[number - 1] if number <= len(lesson.step) else Step()
+    # The fast replay switches slow motion off and on, so it cannot be used for steps that do so themselves.
     changes_speed = any("--slow" in str(step) for step in (*earlier, goal))
     if shape is not None and not changes_speed:
         with contextlib.suppress(CommandError, ClientError):  # the second replay reports it
@@ -78,7 +82,7 @@ class _Replay:
         self._lab = lab
         self._timeout_s = timeout_s
         self._is_holding = False
-        """Whether the replay has stopped the timers, which the script has not."""
+        """Whether the replay itself holds the cluster. A hold that the lesson has made does not count."""
 
     def run(self, earlier: tuple[Step, ...], goal: Step) -> None:
         """Replay the `earlier` steps, and prepare the step `goal`. Then switch slow motion on if the lesson has it."""
@@ -87,7 +91,7 @@ class _Replay:
             self._prepare(step)
             self._experiment(step)
             await_statements(step.then, self._lab, self._timeout_s)
-        if goal.before:
+        if goal.before:  # otherwise the hold stays until slow motion is on
             self._release()
         self._prepare(goal)
         if self._lab.is_hurried:
@@ -127,6 +131,7 @@ class _Replay:
                     self._run(action)
                 else:
                     _run_silently(lab.stage.lines(replace(action, at=0)))
+        # Now the step's experiment (`show`). Of one that runs a command and measures its effect, run only the command.
         if is_unanswered_write:
             self._write_without_answer(step)
         elif step.show in ("outage", "disks", "write_time", "change_members"):
@@ -138,14 +143,14 @@ class _Replay:
         self._settle(step)
 
     def _write_without_answer(self, step: Step) -> None:
-        """Send a step's writes, stop waiting for their answers, and wait until they are in a log."""
+        """Replay writes that are meant to get no answer: use a short timeout, and wait until a log has them."""
         before = _total_entries(self._lab.cluster.frame())
         _run_silently(call(step.show, self._lab, step.using | {"wait_s": SENT_S}))
-        wanted = before + len(step.using["colours"])
+        wanted = before + len(step.using["colours"])  # one entry for each value that is written
         self._lab.wait_for(lambda frame: _total_entries(frame) >= wanted, UNANSWERED_S)
 
     def _settle(self, step: Step) -> None:
-        """Let elections and commits end, as they do while people read."""
+        """If a step shows logs, messages or an outage, wait for elections and commits to end, as while people read."""
         if step.logs or step.messages or step.show == "outage":
             with contextlib.suppress(WaitTimeoutError):  # the statements decide whether it matters
                 self._lab.wait_for(_is_settled, self._timeout_s)
@@ -160,8 +165,9 @@ class _Replay:
         if _READ_ONLY.match(line.text):
             return
         if lab.shape is not None and isinstance(command, Query) and command.wait:
-            lab.wait_for(command.wait)
+            lab.wait_for(command.wait)  # the same wait, without starting a process
             return
+        # Only a plain fault on the lab's own cluster can go straight to the supervisor. The rest runs as usual.
         if not isinstance(command, Fault) or lab.shape is None or lab.plays(line):
             lab.must(line.text)
             return
@@ -190,11 +196,14 @@ def _expects_no_answer(step: Step) -> bool:
 
 def _total_entries(frame: ClusterFrame) -> int:
     """Return the sum of the last log indexes of all nodes."""
-    return sum(state.last for part in frame.nodes if (state := part.group()))
+    return sum(state.last for node in frame.nodes if (state := node.group()))
 
 
 def _is_settled(frame: ClusterFrame) -> bool:
-    """Tell whether waiting would change nothing: the cluster is stuck, or all connected nodes follow one leader and have caught up."""
+    """Tell whether waiting would change nothing.
+
+    That is so if the cluster is held or has no quorum, or if it has one leader and all connected nodes have caught up.
+    """
     if frame.held() or frame.lacks_quorum():
         return True
     if len(frame.claimants()) != 1 or frame.is_leader_cut_off():

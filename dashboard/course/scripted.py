@@ -57,7 +57,8 @@ class CommandLine:
     def needs_player(self, names: Collection[str]) -> bool:
         """Tell whether only the scenario player can run this command as the lesson means it.
 
-        That is a fault that refers to one of the `names` of steps, or that the real command would end by default.
+        That is a fault that selects its nodes by one of the `names` of earlier steps, which `raftdeck` does not know.
+        It is also a fault without `--for` that `raftdeck` would end after a default time.
         """
         if not isinstance(fault := self.shared, Fault):
             return False
@@ -67,22 +68,24 @@ class CommandLine:
 
 
 class LabStage(Stage):
-    """The stage of a lab's cluster. It collects its lines, because a lesson draws its own screen."""
+    """The scenario player for a lesson's cluster. It collects its output, because a lesson draws its own screen."""
 
     def __init__(self, lab: _Lab) -> None:
+        # The lesson does the waiting for Enter. A fault that needs a duration gets the longest one.
         super().__init__(lab.cluster, lab.client, waits=False, fault_s=FOR_MS_MAX // 1000)
         self._lab = lab
         self._lines: list[str] = []
-        self.tell = self.show
+        self.tell = self.show  # collect the player's announcements too
 
     def plays(self, line: CommandLine) -> bool:
-        """See `CommandLine.needs_player`."""
+        """Tell whether a command must run here instead of in a `raftdeck` process; see `CommandLine.needs_player`."""
+        # `_names` has the nodes that each named step has hit. Steps without a name are under "".
         return line.needs_player(self._names.keys() - {""})
 
     def lines(self, step: Step) -> Iterator[str]:
         """Play a step, and yield its commands and results. Raises `CommandError`."""
         self._lines = []
-        for _ in self._perform(step):
+        for _ in self._perform(step):  # it yields whenever it has to wait
             self._lab.check_interrupt()
             shown = self._lines
             self._lines = []
@@ -97,6 +100,7 @@ class LabStage(Stage):
 
     @override
     def _put(self, key: bytes, value: bytes, timeout_s: float) -> None:
+        """Write a key, and wait for the answer in a way that the lesson can interrupt."""
         self._lab.answer(self.client.put_nowait(key, value, timeout_s))
 
     @override

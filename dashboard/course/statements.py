@@ -2,6 +2,7 @@
 
 The words in double brackets are both the text and its test, so the two cannot differ. Each form of statement
 has a function that describes a frame in the same words. A statement holds if it equals that description.
+A frame is the status of the whole cluster at one moment.
 """
 
 import re
@@ -92,15 +93,19 @@ def unmarked(text: str) -> str:
 
 
 def _actual(statement: str, frame: ClusterFrame) -> str | None:
-    """Return what the frame shows about a statement's subject, in the statement's form; None if the status is late."""
+    """Return the true version of a statement: "n2 leads" for "n1 leads", if n2 does.
+
+    None if the frame cannot tell, because a node's status is overdue.
+    """
     for form, describe in _FORMS.items():
         if not (match := re.fullmatch(form, statement)):
             continue
-        if not match.groups():
+        if not match.groups():  # only the form about the leader captures no node
             return None if frame.is_leader_unknown() else describe(frame, None)
         node_frame = next((node for node in frame.nodes if str(node.node) == match[1]), None)
         if node_frame is None:
             return f"there is no n{match[1]}"
+        # The state of a process and the set of voters are known without this node's own status.
         needs_status = describe not in (_process, _vote)
         return (
             None
@@ -125,6 +130,7 @@ def await_statements(text: str, lab: Lab, timeout_s: float | None = None) -> tup
     objections: list[str] = []
 
     def holds(frame: ClusterFrame) -> bool:
+        """Tell whether all statements are true. Keep the reasons against them for the timeout's error."""
         objections[:] = corrections(stated, frame)
         if any(_actual(statement, frame) is None for statement in stated):
             objections.append("a status is late")

@@ -38,6 +38,7 @@ def paragraphs(text: str, width: int) -> Iterator[list[str]]:
     """Yield the lines of each paragraph. A paragraph that is indented keeps its lines: it has commands or a table."""
     for paragraph in filter(str.strip, unmarked(text).strip("\n").split("\n\n")):
         if paragraph.startswith("  "):
+            # Wide gaps between words mean a table. Anything else is commands, which must stay fit for pasting.
             wrap = folded if _COLUMN_GAP.search(paragraph) else continued
             yield [row for line in paragraph.splitlines() for row in wrap(line, width)]
         else:
@@ -89,12 +90,12 @@ class LeftError(Exception):
 
 
 class Learner:
-    """See `dashboard.course.player.Audience`. If `waits` is false, nobody is asked."""
+    """Shows a lesson in a terminal, as a `dashboard.course.player.Audience`. Without `waits`, it never reads input."""
 
     def __init__(self, *, waits: bool) -> None:
         self._waits = waits
-        self._is_in_output = False
-        self._has_progress = False
+        self._is_in_output = False  # whether the last line printed was a command's output
+        self._has_progress = False  # whether a progress line is on the screen
         if waits:
             _set_history([])
 
@@ -105,6 +106,7 @@ class Learner:
 
     @property
     def _width(self) -> int:
+        """The width for text: one column less than the terminal's, within limits. Without a terminal, it is 80."""
         return max(40, min(WIDTH_MAX, shutil.get_terminal_size((81, 24)).columns - 1))
 
     def say(self, text: str, tone: Tone = "text") -> None:
@@ -114,8 +116,8 @@ class Learner:
             click.secho("\n".join(lines) + "\n", **_STYLES[tone])  # type: ignore[arg-type]  # a table of options
 
     def show(self, line: str) -> None:
-        """Print a line of output."""
-        self.progress("")
+        """Print a line of an experiment's output. A command, which begins with "$ ", is bold."""
+        self.progress("")  # erase the progress line
         self._is_in_output = True
         if line.startswith("$ "):
             click.secho("\n".join(continued(line, self._width + 1)), bold=True)
@@ -133,6 +135,7 @@ class Learner:
         from dashboard.presenter.pages.ring.page import ring_page
         from dashboard.presenter.screen import screen_text
 
+        # Draw the dashboard's ring page once. A slide without any text tells the page which terms to leave out.
         view = View().with_slide(Slide("", "", (), large=True, unknown=unknown))
         picture = Picture(frame, History(), now_ms=frame.unix_ms)
         size = Size(self._width, STAGE_ROWS)
@@ -143,7 +146,7 @@ class Learner:
         """Do nothing, because a terminal has no pages."""
 
     def progress(self, line: str) -> None:
-        """Replace the line of progress, if a terminal shows it."""
+        """Replace the progress line on stderr, if that is a terminal. An empty `line` erases it."""
         if sys.stderr.isatty() and (line or self._has_progress):
             dimmed = click.style(widths.head(line, self._width), dim=True)
             click.echo(f"\r\x1b[K{dimmed}", nl=False, err=True)  # erase the line first
@@ -183,6 +186,7 @@ class Learner:
         """
         if not self._waits:
             return
+        # In a lesson's texts, commands are indented by four spaces.
         offered = re.findall(r"^    (\S.*)", text, re.MULTILINE)
         offered = offered or re.findall(r"^    raftdeck (.*)", earlier, re.MULTILINE)
         _set_history(offered)
@@ -196,7 +200,7 @@ class Learner:
                 f"They use this copy of raftdeck, which the lesson removes at its end:\n\n  {lab.source}"
             )
         while line := self.read("raftdeck> "):
-            while line.endswith("\\"):
+            while line.endswith("\\"):  # the command continues on the next line
                 line = line[:-1] + self.read("> ")
             try:
                 lab.hand_over("--help" if line == "help" else line, click.echo)
@@ -206,7 +210,7 @@ class Learner:
         click.echo()
 
     def read(self, prompt: str) -> str:
-        """Return a typed line. Raises `LeftError`."""
+        """Return a typed line. Raises `LeftError` if the learner quits or the input ends."""
         try:
             typed = input(prompt).strip()
         except EOFError:

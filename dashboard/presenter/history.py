@@ -4,7 +4,8 @@ A decoded frame of eleven nodes takes about 50 kB, so ten minutes at 10 Hz would
 `Sample` of each frame is kept: the leader and commit index of each group, and a few rates per node. For a
 whole old frame, ask the source.
 
-A frame is the status of the whole cluster at one moment.
+A frame is the status of the whole cluster at one moment. A group is a Raft group. A node has a write-ahead log (WAL),
+and may also store a distributed log (dlog). For a third-party server, raftdeck may watch its file I/O instead.
 """
 
 from array import array
@@ -47,7 +48,7 @@ class Syncs(NamedTuple):
 
 
 def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
-    """Return the histograms of the nodes that have reported."""
+    """Return the fsync histograms (entries per fsync, and latency) of each node that has reported a status."""
     return tuple(
         Syncs(
             node_frame.node,
@@ -61,7 +62,10 @@ def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
 
 
 def _latencies(snapshot: NodeSnapshot) -> tuple[int, ...]:
-    """Return a node's histogram of fsync latencies: of its watched files, or else of its WAL and dlog together."""
+    """Return a node's histogram of fsync latencies.
+
+    If its file I/O is watched (`disk`), that covers everything. Otherwise add the WAL's and the dlog's buckets.
+    """
     if snapshot.disk or not snapshot.dlog:
         return (snapshot.disk or snapshot.wal).sync_latency_us
     both = zip_longest(snapshot.wal.sync_latency_us, snapshot.dlog.sync_latency_us, fillvalue=0)
@@ -131,13 +135,16 @@ class Sample(NamedTuple):
         return None if isnan(rate) else rate
 
     def entries_per_fsync(self, node: int) -> float | None:
-        """Return the value of the last second in which a node synced; None if unknown."""
+        """Return a node's entries per fsync, from the last second in which it synced; None if unknown."""
         value = dict(zip(self.members, self.per_fsync, strict=False)).get(node, nan)
-        return value if value >= 0 else None
+        return value if value >= 0 else None  # this excludes both NaN and `_IDLE`
 
 
 class Lag(NamedTuple):
-    """How long ago the leader committed the first entry that a node lacks: at most `ms`, or at least."""
+    """How long ago the leader committed the first entry that a node lacks.
+
+    `ms` is an upper bound. With `at_least`, the history does not reach back that far, and `ms` is a lower bound.
+    """
 
     ms: int
     at_least: bool
@@ -153,7 +160,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
     members = tuple(node_frame.node for node_frame in frame.nodes)
     ages = [node_frame.snapshot_age_ms or 0 for node_frame in frame.nodes if node_frame.fresh]
     applied, per_fsync, written = _rates_by_node(frame)
-    leader = groups[0][0] if groups else 0
+    leader = groups[0][0] if groups else 0  # of the first group; 0 means none
     leader_rates = None
     if leader and frame.node(leader).fresh:
         leader_rates = frame.node(leader).rates
@@ -187,7 +194,8 @@ def sample_of(frame: ClusterFrame) -> Sample:
 
 def _rates_by_node(frame: ClusterFrame) -> tuple[array[float], array[float], array[float]]:
     """Return each node's applied entries per second, entries per fsync, and bytes per second; NaN if unknown."""
-    # `_IDLE` lets the history keep a node's earlier value, which is misleading once syncing is off.
+    # For a node without a recent fsync, `_IDLE` makes the history repeat its earlier entries per fsync.
+    # With syncing switched off, that value would mislead, so it is unknown instead.
     without_fsync = nan if frame.knobs and not frame.knobs.is_durable else _IDLE
     applied = []
     per_fsync = []
@@ -208,7 +216,7 @@ def _rates_by_node(frame: ClusterFrame) -> tuple[array[float], array[float], arr
 
 def _group_state(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
     """Return a group's leader (0: none), term, and commit index (None: unknown)."""
-    serving = frame.serving()
+    serving = frame.serving()  # of a system with several services, the one that serves clients
     commit = None if serving.is_leader_unknown(group) else highest(serving, "commit", group)
     return serving.leader(group) or 0, highest(serving, "term", group) or 0, commit
 
@@ -242,7 +250,7 @@ class History:
             previous = self._samples[-1]
             if sample.unix_ms <= previous.unix_ms:
                 return
-            sample = _following(previous, sample)
+            sample = _following(previous, sample)  # shares memory with `previous`
             highest_before = previous.high
         high = tuple(
             max(commit or 0, highest_before[group] if group < len(highest_before) else 0)
@@ -252,7 +260,7 @@ class History:
         self._drop_old()
 
     def _drop_old(self) -> None:
-        """Drop the samples beyond `WINDOW_MS` or `SAMPLES_MAX`."""
+        """Drop the oldest samples beyond `SAMPLES_MAX`, and from time to time those older than `WINDOW_MS`."""
         samples = self._samples
         oldest_ms = samples[-1].unix_ms - WINDOW_MS
         is_age_check_due = len(samples) % _AGE_CHECK_SAMPLES == 0
@@ -280,9 +288,9 @@ class History:
         return self._samples[index - 1] if index else None
 
     def series(self, unix_ms: int, step_ms: int, steps: int) -> list[Sample]:
-        """Return samples at equal distances up to a time; empty ones where nothing is known.
+        """Return `steps` samples for a chart, `step_ms` apart, up to `unix_ms`; empty ones where nothing is known.
 
-        The distances count from a multiple of the step, so a chart moves by whole cells.
+        Their times are multiples of `step_ms`, so the chart moves by whole cells.
         """
         end = unix_ms - unix_ms % step_ms
         found = []
@@ -293,20 +301,21 @@ class History:
         return found
 
     def lag(self, commit: int, group: int, unix_ms: int) -> Lag | None:
-        """Return how far in time a commit index is behind that of the group.
+        """Return how far behind its group a node with the commit index `commit` is at `unix_ms`, as a time.
 
-        The leader passed `commit` between two samples, so the earlier one gives an upper bound. None if
-        no node is known to be ahead.
+        The group passed `commit` between two samples. The earlier one gives an upper bound, and the later one a
+        lower bound. None if no node is known to be ahead.
         """
         if group >= GROUPS_KEPT_MAX:
             return None
         end = bisect_right(self._samples, unix_ms, key=_time_ms)
+        # Find the first sample in which the group had committed more than `commit`.
         index = bisect_right(self._samples, commit, hi=end, key=lambda sample: _high(sample, group))
         if index == end:
             return None
         reported_ms = unix_ms - self._samples[end - 1].age_ms
         surely_ms = reported_ms - self._samples[index].reported_ms
-        if index == 0:
+        if index == 0:  # there is no earlier sample, so only the lower bound is known
             return Lag(surely_ms, True, surely_ms)
         return Lag(reported_ms - self._samples[index - 1].reported_ms, False, surely_ms)
 
@@ -327,9 +336,13 @@ class History:
         return max(0, after - before) * 1000 / (new.reported_ms - old.reported_ms)
 
     def leaderless_before(self, unix_ms: int, group: int) -> int | None:
-        """Return since when the group had no leader, just before a moment; None if it had one."""
+        """Return the start of the time without a leader that lasted until just before `unix_ms`.
+
+        It looks back one minute at most. None if the group had a leader then, or if that is unknown.
+        """
         since = None
         for sample in reversed(self.between(unix_ms - 60_000, unix_ms - 1)):
+            # Stop at a sample that lacks the group, has a leader for it, or cannot tell.
             if group >= len(sample.groups) or sample.groups[group][0] or group in sample.unknown:
                 break
             since = sample.unix_ms

@@ -26,7 +26,9 @@ class Choice:
     name: str
     effect: str
     lasts: str = ""
+    """How long the fault lasts, such as "for 5 s"."""
     asks: bool = False
+    """Whether the dashboard asks for confirmation."""
     refused: str = ""
 
 
@@ -43,12 +45,12 @@ class FaultMenu:
 
 
 def menu_rows(menu: FaultMenu, size: Size) -> tuple[Row, ...]:
-    """Return at most `size.height` rows: a page of verbs, the key for more, and the outlook.
+    """Return at most `size.height` rows: a page of verbs, the key for the next page, and the effect on the quorum.
 
     The verbs that do not apply now come last. The keys of all pages work.
     """
     choices = sorted(menu.choices, key=lambda choice: bool(choice.refused))
-    page_size = max(1, min(PAGE_CHOICES, size.height - 2))
+    page_size = max(1, min(PAGE_CHOICES, size.height - 2))  # two rows follow the verbs
     page_count = max(1, ceil(len(choices) / page_size))
     page_number = menu.page % page_count
     on_page = choices[page_number * page_size : (page_number + 1) * page_size]
@@ -80,10 +82,11 @@ def _choice_row(choice: Choice, name_width: int, width: int) -> Row:
 
 
 def key_at(row: Row, x: int) -> str:
-    """Return the key of the verb at a cell of a row of the menu; empty if none is there."""
+    """Return the key that a click in column `x` of a menu's row stands for; empty if there is none."""
     for index, (text, style) in enumerate(row):
         if style != "key2":  # only keys have this style
             continue
+        # A verb's name has the style "strong", and its whole row can be clicked. Otherwise only a key or its label can.
         is_verb_row = index + 1 < len(row) and row[index + 1][1] == "strong"
         is_on_key_or_label = width_of(row[:index]) <= x < width_of(row[: index + 2])
         if is_verb_row or is_on_key_or_label:

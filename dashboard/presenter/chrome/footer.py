@@ -1,6 +1,7 @@
 """The lines at the bottom: the caption of a tour, and the timeline.
 
-A `Picture` is the cluster at the shown moment, and a `View` is what the user has selected.
+A `Picture` is the cluster at the shown moment, and a `View` is what the user has selected. A `Span` is a text with the
+name of its style, and a `Row` is a line of spans. A *notice* is a short message of the dashboard to the user.
 """
 
 from collections.abc import Sequence
@@ -17,7 +18,7 @@ _LINE_START_X = len(" ├")
 
 
 def caption_rows(view: View, width: int) -> tuple[Row, ...]:
-    """Return the words that explain what happens, or the slide of a lesson.
+    """Return the rows of a tour's caption, or of a lesson's slide: a title and `SLIDE_LINES` rows of text.
 
     A notice takes the free rows of a slide. If there are none, it takes the place of the title.
     A narrow window gets more rows, and loses no word.
@@ -51,7 +52,10 @@ def _caption_styled(rows: Sequence[Row], width: int) -> list[Row]:
 
 
 def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
-    """Join the lines that continue (see `Slide`), and wrap them for this width if one is too long."""
+    """Return the rows for a slide's lines, each a (text, style). If one is too long for `width`, wrap all anew.
+
+    A line that ends with a space continues in the next one, so those two are joined before wrapping.
+    """
     if all(width_of([(text.rstrip(), style)]) < width for text, style in lines):
         return [((f" {text.rstrip()}", style),) for text, style in lines]
     joined: list[Span] = []
@@ -64,7 +68,7 @@ def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
 
 
 def timeline_row(picture: Picture, view: View, width: int) -> Row:
-    """Return the timeline: the kept time, its events, and the cursor."""
+    """Return the timeline from the oldest to the newest moment, with a sign for each event and the cursor."""
     right = _clock_spans(picture, view, width)
     cells = _line_cells(right, width)
     start, end = picture.oldest_ms, picture.newest_ms
@@ -86,7 +90,7 @@ def timeline_row(picture: Picture, view: View, width: int) -> Row:
 
 
 def moment_at(picture: Picture, view: View, width: int, x: int) -> int | None:
-    """Return the last moment of the timeline's cell in column `x`; None beside the line."""
+    """Return the time that a click in column `x` selects: the end of that timeline cell. None outside the timeline."""
     cells = _line_cells(_clock_spans(picture, view, width), width)
     start, end = picture.oldest_ms, picture.newest_ms
     cell = x - _LINE_START_X
@@ -106,6 +110,7 @@ def _clock_spans(picture: Picture, view: View, width: int) -> list[Span]:
     clock = clock_text(picture.now_ms, picture.epoch_ms)
     mode, style = mode_span(picture, view)
     word = mode.split()[0]
+    # The mode is padded to a fixed width, so that the timeline keeps its length when the mode changes.
     right: list[Span] = [(f" {clock} ", "text"), (word, style), (" " * (7 - len(word)), "text")]
     if view.readonly and view.mode != "replay":
         right.append((" read-only: no faults ", "readonly"))

@@ -1,6 +1,8 @@
 """The line at the top of every page: the cluster, its health and its leader.
 
-A part is one service of a system that has several, such as a database and its etcd.
+A part is one service of a system that has several, such as a database and its etcd. A frame is the cluster's status
+at one moment. A `Picture` is the shown frame with its history, and a `View` is what the user has selected. A `Span` is
+a text with the name of its style; the style "bad" marks an alarm.
 """
 
 from typing import Final
@@ -74,6 +76,7 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     right = [(f" running for {_uptime(frame)} ", "headdim")] if width >= _WIDE else []
     if frame.server:
         right.insert(0, (f" {title_of(frame)} ", "head"))
+    # Drop what does not fit on the right, the uptime first.
     while right and width_of([*left, *right]) >= width:
         right.pop()
     return spread(left, right, width, "head")
@@ -87,7 +90,7 @@ def mode_span(picture: Picture, view: View) -> Span:
         return " STALE ", "bad"
     if view.mode == "live":
         return " LIVE ", "live"
-    if view.mode == "held":
+    if view.mode == "held":  # paused; say how far the picture is behind the present
         return f" PAUSED -{duration(picture.newest_ms - picture.now_ms)} ", "held"
     speed = f"x{view.speed:g}" if view.speed else "‖"
     return f" REPLAY {speed} ", "replay"
@@ -96,6 +99,8 @@ def mode_span(picture: Picture, view: View) -> Span:
 def _node_counts(frame: ClusterFrame, group: int) -> str:
     """Count the nodes by state: "3 up 1 frozen 1 down"."""
     states = tally(frame)
+    # `tally` counts a late node (its status is overdue, but it may still work) as silent, and a node that was
+    # stopped for planned work as down. Here both have their own count.
     late = len(frame.late(group))
     counts = f"{states.up} up" if states.up or not late else ""
     stopped = sum(
@@ -124,14 +129,14 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     if stopped_partitions(frame) or lacks_catalog(frame):
         left += [(" ", "head"), (" LOG STOPPED ", "bad")]
     change = frame.voters_change(view.group)
-    if width >= _WIDE or not change:
+    if width >= _WIDE or not change:  # in a narrow header, a membership change replaces the counts
         states = tally(frame)
         size = f"{counted(states.nodes, 'node')}: " if width >= _WIDE else ""
         counts_style = "head" if states.up == states.nodes else "headwarn"
         left += [GAP, (size, "head"), (_node_counts(frame, view.group), counts_style)]
     if not has_roles(frame):
         return [*left, GAP, (why_no_roles(frame), "headdim")]
-    if not is_plain(frame):
+    if not is_plain(frame):  # no single leader and quorum describe it
         for part_frame in frame.by_part():
             left += _part_spans(part_frame)
         return left
@@ -143,7 +148,7 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     leader = _leader_spans(frame, picture, view.group)
     has_tile = view.page == "main" and not view.large and width >= TILES_FROM
     if has_tile and all(style != "bad" for _, style in leader):
-        return left
+        return left  # a tile of the page names the leader, so the header adds only an alarm
     left += [GAP, *leader]
     return [*left, (f" ({INFERRED})", "headdim")] if are_roles_inferred(frame) else left
 
@@ -160,7 +165,7 @@ def _part_spans(part_frame: ClusterFrame) -> list[Span]:
         return [*spans, ("leader unknown", "headwarn")]
     if not (leaders := part_frame.leaders()):
         return [*spans, ("NO LEADER", "bad")]
-    # With terms, an old leader that has not heard of the new one is no fault.
+    # Too many leaders are an alarm only if they report no term. With terms, one is merely out of date.
     if (nodes := rivals(part_frame)) and not any(
         part_frame.node(node).knows("term") for node in nodes
     ):
@@ -172,21 +177,23 @@ def _part_spans(part_frame: ClusterFrame) -> list[Span]:
 
 
 def _silent_ms(picture: Picture) -> int:
-    """Return how long no frame has arrived; 0 while they do."""
+    """Return the age of the picture's frame if it exceeds `SILENT_MS`, which means that frames have stopped; else 0."""
     age = 0 if picture.frame is None else picture.clock_ms - picture.frame.unix_ms
     return age if age > SILENT_MS else 0
 
 
 def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
-    """Say how many more faults the group survives."""
+    """Say how many more nodes of a Raft group may fail, or warn that its quorum is lost or in danger."""
     needed = frame.quorum(group)
     present = len(frame.present(group))
     voters = len(frame.deciding(group))
     margin = present - needed
+    # Too few voters answer, but those whose status is overdue may still complete the quorum.
     if margin < 0 and not frame.lacks_quorum(group):
         return [("quorum unknown", "headwarn")]
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
+    # A stuck follower answers, but confirms no entries. More of them than the margin stop all commits.
     if stuck := [
         node_frame
         for node_frame in map(frame.node, frame.present(group))
@@ -194,6 +201,7 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     ]:
         word = "CATCHING UP" if all(map(_gets_snapshot, stuck)) else "STUCK"
         return [(f"{len(stuck)} {word}", "bad" if len(stuck) > margin else "headwarn")]
+    # This count is stricter: the remaining nodes must be able to vote, and one of them to lead.
     if (margin := spare_nodes(frame, group)) <= 0:
         return [("QUORUM AT RISK", "headwarn")]
     return [(f"{margin} may fail", "head")]
@@ -221,7 +229,7 @@ def leaderless(picture: Picture, group: int) -> str:
 
 
 def is_handing_over(picture: Picture, group: int) -> bool:
-    """Tell whether a node that is away for planned work was the leader a moment ago."""
+    """Tell whether the leader was just stopped for planned work, such as a rolling restart, so no alarm is due."""
     samples = picture.history.between(picture.now_ms - SILENT_MS, picture.now_ms)
     return any(sample.leader(group) in samples[-1].planned for sample in samples)
 

@@ -37,12 +37,13 @@ def searched(sections: Help, words: str) -> Help:
 
 
 def help_page(sections: Help, size: Size, scroll: int, search: str = "") -> tuple[Row, ...]:
-    """Return the help. The keys stand beside the words if there is room, and else below. Nothing is cut."""
+    """Return the help in a box, scrolled down by `scroll` rows. `search` is only shown in the title."""
+    # `_rows` is cached, so it needs tuples. Empty sections are left out.
     rows = _rows(
         tuple((title, tuple(lines)) for title, lines in sections if lines), size.inner_width
     )
     rows = rows or [((" Nothing is found; / searches again, and esc shows all.", "dim"),)]
-    hidden = max(0, len(rows) - size.height + 2)
+    hidden = max(0, len(rows) - size.height + 2)  # rows that do not fit; the border takes two
     title = [("Help", "title"), (f" / {search}" if search else ": words, signs and keys", "text")]
     note = "↓ more · / search" if scroll < hidden else "/ search"
     return Scrolled(box(title, rows[min(scroll, hidden) :], *size, note), hidden)
@@ -53,7 +54,7 @@ def _rows(sections: Help, width: int) -> list[Row]:
     """Lay out the help: the explained words on the left and the keys on the right, or all in one column."""
     words = [section for section in sections if section[0] in _WORDS]
     keys = [section for section in sections if section[0] not in _WORDS]
-    if not (words and keys):
+    if not (words and keys):  # only one kind: words get one column, and keys as many as fit
         return _columns(sections, width, 1 if words else width // _KEYS_COLUMN)
     if (rest := width - _WORDS_COLUMN) < _KEYS_COLUMN_MIN:
         return _columns(sections, width, 1)
@@ -66,15 +67,17 @@ def _rows(sections: Help, width: int) -> list[Row]:
 
 
 def _columns(sections: Help, width: int, count: int) -> list[Row]:
-    """Put each section into the shortest column."""
+    """Lay out sections in `count` columns, and return the rows. Each section goes into the column that is shortest."""
     columns: list[list[Row]] = [[] for _ in range(max(1, count))]
     width //= len(columns)
     for title, lines in sections:
         column = min(columns, key=len)
+        # An empty row separates the title from an earlier section.
         column += [*([()] if column else []), ((f" {title}", "title"),)]
         for label, meaning in lines:
             head = f"  {label} ".ljust(2 + (_WORD_LABEL if title in _WORDS else _KEY_LABEL))
             meaning_lines = wrap(meaning, max(8, width - len(head)))
+            # The label is on the first line of the meaning, and the later lines are indented to match.
             for prefix, text in zip_longest([head], meaning_lines, fillvalue=" " * len(head)):
                 column.append(((prefix, "key2"), (text, "text")))
     return [

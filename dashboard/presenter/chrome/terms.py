@@ -30,7 +30,11 @@ class Term(NamedTuple):
     """Its other forms, as a regular expression."""
 
     def finder(self) -> re.Pattern[str]:
-        """Return what finds it on a screen. A word in capitals is found only in capitals."""
+        """Return the regular expression that finds this term in the text of a screen.
+
+        A word matches with a plural "s" too, and in any case unless it is in capitals. A label of signs matches any
+        one of them, unless the term has a `pattern`.
+        """
         forms = [self.pattern] if self.pattern else []
         if re.search(r"[A-Za-z]", self.label):
             case = "" if self.label.isupper() else "i"
@@ -312,6 +316,7 @@ def _state(word: str) -> Term:
     if word in ("FROZEN", "SILENT"):
         return Term(word, MEANINGS[word])
     note = word.lower()
+    # In lower case, the word must follow a role or the corner of a box, or come before a colon.
     beside = rf"(?:follower|leader|CANDIDATE|[╰╭]) +{note}"
     return Term(f"({note})", MEANINGS[word], rf"{word}|{beside}|{note}(?=: )")
 
@@ -327,7 +332,10 @@ _TITLES: Final = re.compile(r"^(.*)\n(\W*node +(?:part +)?(?:region +)?role .*)$
 
 
 def terms_on(page: Page, text: str, *, has_watched_disks: bool = False) -> list[Term]:
-    """Return the terms in the text of a screen, in the order of reading. A page's own meaning of one wins."""
+    """Return the terms that occur in the text of a screen, in reading order, for the help to explain.
+
+    A page's own definition replaces the common one. A table's column with the same label is listed in addition.
+    """
     found: dict[str, tuple[int, Term]] = {}
     for term in (*_COMMON, *_OF_PAGES.get(page, ())):
         if match := term.finder().search(text):
@@ -339,14 +347,20 @@ def terms_on(page: Page, text: str, *, has_watched_disks: bool = False) -> list[
 
 
 def _columns_on(page: Page, text: str, *, has_watched_disks: bool) -> Iterator[tuple[int, Term]]:
-    """Find the columns among the titles of the table of nodes. Their words mean other things elsewhere."""
+    """Yield the offset in `text` and the term of each column that the table of nodes shows.
+
+    Only the table's two header lines are searched, because the same words mean other things elsewhere.
+    """
+    # `titles[1]` is the upper header line, and `titles[2]` the lower one.
     if (titles := _TITLES.search(text)) is None:
         return
     has_two_lines = page != "main" or " term " in titles[2]
     for column in COLUMNS:
         title = column.lines if has_two_lines and column.lines else column.title
         upper, _, lower = title.rpartition("\n")
+        # Both columns have the title "MB/s", and the table has only one of them.
         is_hidden = column is (WAL_RATE if has_watched_disks else DISK_RATE)
+        # The title must stand between spaces, and no number may follow it.
         pattern = rf"(?<!\S){re.escape(lower)}(?!\S| \d)"
         if (match := re.search(pattern, titles[2])) and upper in titles[1] and not is_hidden:
             title_pattern = "|".join(rf"{re.escape(line)}(?!\w)" for line in title.split("\n"))
@@ -355,7 +369,7 @@ def _columns_on(page: Page, text: str, *, has_watched_disks: bool) -> Iterator[t
 
 
 def all_terms() -> list[Term]:
-    """Return the terms of all pages, for a search."""
+    """Return the terms of all pages for the help's search, with each pair of label and meaning only once."""
     of_pages = (term for terms in _OF_PAGES.values() for term in terms)
     of_columns = (
         Term(column.title, column.definition, SHORT_TITLES.get(column, "")) for column in COLUMNS
