@@ -46,7 +46,10 @@ class Entry(NamedTuple):
 
 
 def entries_for(deck: Controller, typed: str) -> list[Entry]:
-    """Return the matches that work here, the best first. Without a text, the pages lead."""
+    """Return the palette's rows for the typed text, best first, without the commands that would be refused.
+
+    Without a text, the commands that open pages come first.
+    """
     if slides := _slides(deck, typed):
         return slides
     keys = deck.offered([*deck.keys, *_of_other_pages(deck, deck.offered)])
@@ -57,16 +60,16 @@ def entries_for(deck: Controller, typed: str) -> list[Entry]:
 
 
 def enter(deck: Controller, typed: str) -> str | None:
-    """Close the palette, and run the best match.
+    """Handle the Enter key: close the palette, and run the best match.
 
-    What changes the cluster runs only if it was typed in full. Otherwise the palette stays open, and the
-    completed text is returned.
+    A command that changes the cluster runs only if it was typed in full. Otherwise the palette stays open, and the
+    completed text is returned for its input field.
     """
-    # What is not offered runs too, because then it says why it is refused.
+    # Also match the commands that the palette hides (`tuple` filters nothing). Running one shows why it is refused.
     keys = [*deck.keys, *_of_other_pages(deck, tuple)]
-    every = _matches(deck, typed, deck.faults.actions if deck.faults.usable else (), keys)
+    unfiltered = _matches(deck, typed, deck.faults.actions if deck.faults.usable else (), keys)
     offered = entries_for(deck, typed)
-    found = [entry for entry in (*offered, *every) if entry.is_typed] or offered or every
+    found = [entry for entry in (*offered, *unfiltered) if entry.is_typed] or offered or unfiltered
     if not typed.strip():
         deck.dialog = None
     elif not found:
@@ -86,8 +89,9 @@ def choose(deck: Controller, entry: Entry) -> None:
 
 
 def _slides(deck: Controller, typed: str) -> list[Entry]:
-    """Match "slide", "slide 7", or "slide" and words of a slide's beginning."""
+    """Return rows that jump to a lesson's slides, for "slide" (all), "slide 7", or "slide" and some first words."""
     first, *words = typed.lower().split() or [""]
+    # "slide next" and "slide back" are ordinary commands.
     if deck.slides is None or first != "slide" or words in (["next"], ["back"]):
         return []
     entries = []
@@ -100,8 +104,11 @@ def _slides(deck: Controller, typed: str) -> list[Entry]:
 
 
 def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[Key]]) -> list[Key]:
-    """Return the commands of the other pages, changed so that each opens its page first. `keep` filters keys."""
-    taken = {key.command for key in deck.keys}
+    """Return the commands of the other pages, changed so that each opens its page first.
+
+    `keep` filters a list of commands. A page is left out if `keep` drops the command that opens it.
+    """
+    on_this_page = {key.command for key in deck.keys}
     return [
         replace(
             key,
@@ -113,7 +120,7 @@ def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[K
         for page in PAGES.values()
         if keep([page.opener])
         for key in keep(page.keys)
-        if key.command not in taken and key.when in {"", "act", *deck.features}
+        if key.command not in on_this_page and key.when in {"", "act", *deck.features}
     ]
 
 
@@ -127,13 +134,18 @@ def _run_on(deck: Controller, page: PageSpec, key: Key, _: Deck) -> None:
 def _matches(
     deck: Controller, typed: str, actions: Sequence[Action], keys: Sequence[Key]
 ) -> list[Entry]:
-    """Return every command, verb and knob that matches the text: exact matches first, then those that begin with it."""
+    """Return a row for every command, verb and knob that matches the text.
+
+    Exact matches come first, then the rows whose name begins with the text.
+    """
     words = typed.lower().split()
     text = " ".join(words)
     commands: dict[str, Entry] = {}
     for key in keys:
+        # Each typed word must begin a word of the name or the help.
         if all(f" {word}" in f" {key.command} {key.help}".lower() for word in words):
             help = f"{key.help} ({key.labels[0]})" if key.keys else key.help
+            # The speed keys change a live cluster, but in a recording they only change the playback.
             acts = key.when == "act" or (key in (SLOWER, FASTER) and "act" in deck.features)
             entry = Entry(key.command, help, partial(deck.run, key), key.command == text, acts)
             commands.setdefault(key.command, entry)
@@ -163,7 +175,11 @@ def _with_value(deck: Controller, typed: str) -> list[Entry]:
 
 
 def _knobs(deck: Controller, typed: str) -> list[Entry]:
-    """Match "sync naive", "tune --writers 1 --wait-ms 10", or the beginning of a knob's name or label."""
+    """Return the rows for knobs.
+
+    A text with values ("sync naive", "tune --writers 1 --wait-ms 10") gives one row that sets them. Any other text
+    gives a row that edits the knob, for each knob with a word in its name that begins with the text.
+    """
     text = " ".join(typed.split())
     rest = re.sub(r"^tune\b ?", "", text, flags=re.IGNORECASE)
     first, second, *_ = *text.lower().split(), "", ""
@@ -190,7 +206,10 @@ def _knobs(deck: Controller, typed: str) -> list[Entry]:
 
 
 def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entry]:
-    """Match verbs. They apply to the selected node, unless others are typed."""
+    """Return a row for each matching verb and target, such as "kill n2" or "kill region:asia".
+
+    The target is the typed selector, or else the selected node. Regions that match are further targets.
+    """
     first, *rest = typed.split() or [""]
     first = first.lower()
     if rest and first in get_args(Group):  # as on the command line: net delay n2 --by 80ms
@@ -201,34 +220,40 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
     if deck.frame and first:
         regions = deck.frame.hardware.by_region(node_frame.node for node_frame in deck.frame.nodes)
     if regions and not rest and first.partition(":")[0] == REGION[:-1]:
-        verbs = "kill", "start", "partition"  # "region" alone offers these for every region
+        # The word "region" or "region:NAME" without a verb offers these verbs for the regions.
+        verbs = "kill", "start", "partition"
         offered = (entry for verb in verbs for entry in _verbs(deck, f"{verb} {REGION}", actions))
         return [entry for entry in offered if first in entry.name]
     region_selectors = [
         REGION + region for region in regions if f"{REGION}{region}".startswith(" ".join(rest))
     ]
+    # If the typed selector is the beginning of a region, offer only its completions.
     selectors = region_selectors
     if not (rest and region_selectors):
         selectors = list(dict.fromkeys([selector, *region_selectors]))
     same_word = [action.name for action in actions if action.word == first]
-    # `loss` is enough for net-loss.
-    named = same_word[0] if len(same_word) == 1 else first
+    # A verb counts as typed in full without its group ("loss" for net-loss), if only one group has that verb.
+    full_name = same_word[0] if len(same_word) == 1 else first
     return [
         Entry(
             f"{action.name} {target}",
             effect_of(action, deck.kind) or action.help,
             partial(_act, deck, action, target),
-            action.name == named and target == selector,
+            action.name == full_name and target == selector,
             acts=True,
         )
         for action in actions
+        # The typed word must begin a part of the hyphenated name.
         if f"-{first}" in f"-{action.name}"
         for target in selectors
     ]
 
 
 def _declared(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entry]:
-    """Match the faults of the recipe by their names, as if they were verbs: "upgrade", or "upgrade all"."""
+    """Return rows for the custom faults that a server's recipe declares, typed like verbs: "upgrade all".
+
+    The word "fault" alone lists them. Without a selector, only the faults declared for the selected node match.
+    """
     action = next((action for action in actions if action.name == DECLARED), None)
     if action is None or deck.frame is None:
         return []
@@ -255,7 +280,7 @@ def _declared(deck: Controller, typed: str, actions: Sequence[Action]) -> list[E
 
 
 def _act(deck: Controller, action: Action, words: str) -> None:
-    """Run a typed verb, or show an example if arguments are missing."""
+    """Run a typed verb, or show an example if arguments are missing. `words` is a selector, then the arguments."""
     if len(words.split()) > len(action.arguments):
         deck.faults.ask_or_act(action, words, f"you (:{action.name} {words})")
     else:

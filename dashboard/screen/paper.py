@@ -34,11 +34,16 @@ class PaperApp(StyledApp[None]):
         self._points: list[Point] = []
         self._status = "starting the logs"
         self._chosen = 0
-        """The entry size that is shown, from 1; 0: the one that is measured now."""
+        """The shown entry size, as a position in `CASES` from 1. 0 shows the size that is being measured."""
         self._left = False
+        """Whether the screen has closed."""
 
     def show(self, settings: PaperBench, note: Say) -> BenchReport:
-        """Run the bench. Raises its errors, and KeyboardInterrupt if the user leaves before its end."""
+        """Run the benchmark in a thread, show its progress until the user quits, and return its report.
+
+        Raises the benchmark's errors, and KeyboardInterrupt if the user quits early. `note` prints a line after the
+        screen has closed.
+        """
         with ThreadPoolExecutor(1) as thread:
             report = thread.submit(smr_vs_wal, settings, self.say, self.add)
             report.add_done_callback(self._ended)
@@ -53,13 +58,13 @@ class PaperApp(StyledApp[None]):
             return report.result()
 
     def say(self, text: str) -> None:
-        """Show what the bench does. If the user has left, end the bench."""
+        """Set the status line. If the user has quit, raise KeyboardInterrupt to stop the benchmark's thread."""
         if self._left:
             raise KeyboardInterrupt
         self._status = text
 
     def add(self, point: Point) -> None:
-        """Show the result of a turn."""
+        """Add one measurement to the charts."""
         self._points.append(point)
         self.say(f"measuring {counted(point.nodes, 'node')}")
 
@@ -83,7 +88,7 @@ class PaperApp(StyledApp[None]):
                 asyncio.get_running_loop().add_signal_handler(number, self.exit)
 
     def on_key(self, event: events.Key) -> None:
-        """Choose an entry size, or leave."""
+        """Handle a key: a digit chooses the entry size to show (0: the one being measured), and q quits."""
         if event.key in ("q", "ctrl+c", "ctrl+q"):
             self.exit()
         elif event.key in map(str, range(len(CASES) + 1)):
@@ -92,6 +97,7 @@ class PaperApp(StyledApp[None]):
 
     def _rows(self, size: Size) -> tuple[Row, ...]:
         """Draw the results so far, for the chosen entry size or else the one being measured."""
+        # A copy, because the benchmark's thread appends to the list.
         points = self._points[:]
         sizes = [case.value_bytes for case in CASES]
         latest = sizes.index(points[-1].value_bytes) if points else 0

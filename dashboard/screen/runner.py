@@ -36,12 +36,13 @@ class LiveRunner:
     """Runs verbs on a running cluster. Implements `dashboard.screen.undo.Runner`."""
 
     def __init__(self, run_dir: Path, on_change: Callable[[], object] = lambda: None) -> None:
-        """It connects when the first verb comes. It calls `on_change` before each verb or write."""
+        """Start the thread, which connects at the first verb. `on_change` is called before each change or write."""
         self.writer = LiveWriter(run_dir, on_change)
         self._on_change = on_change
         self._run_dir = run_dir
         self._cluster: LocalCluster | None = None
         self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        """The calls that wait for the thread. None ends the thread."""
         self._thread = threading.Thread(target=self._work, name="runner", daemon=True)
         self._thread.start()
 
@@ -52,6 +53,7 @@ class LiveRunner:
             command = parse_fault(f"{action.command} {selector}")
             return cluster.act(action.name, command.selector, seed=None, **command.options)
 
+        # These verbs can wait long for the cluster, so they must not block the queue.
         is_long = (
             action.name in ("remove", "replace", "promote", "lead", DECLARED)
             or "--rolling" in selector
@@ -59,7 +61,7 @@ class LiveRunner:
         return self._in_own_thread(act) if is_long else self._queue_change(act)
 
     def end_fault(self, number: int) -> Future[str]:
-        """End one fault. The result is its proof."""
+        """End the fault with this number. The result is a text with the evidence of its effect."""
         return self._queue_change(lambda cluster: cluster.end_fault(number))
 
     def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> Future[str]:
@@ -72,13 +74,13 @@ class LiveRunner:
         return self._in_own_thread(add)
 
     def tune(self, changes: Changes) -> Future[Knobs]:
-        """Turn knobs. The user has confirmed what needs a confirmation."""
+        """Change settings (knobs) of the cluster. The user has already confirmed unsafe values and restarts."""
         options: dict[str, Any] = {
             **changes,
             "unsafe": any(KNOBS[name].warning(value) for name, value in changes.items()),
             "restart": any(KNOBS[name].needs_restart for name in changes),
         }
-        # Other changes wait for the nodes, which may need a later verb.
+        # Only changes of the load are quick. Others wait for the nodes, which may need a later verb to recover.
         run = (
             self._queue_change
             if all(KNOBS[name].part == "load" for name in changes)
@@ -141,12 +143,13 @@ class LiveRunner:
         return future
 
     def _require_same_supervisor(self, supervisor: int) -> None:
-        """Raise `NoClusterError` if the cluster has been restarted since the supervisor with this pid ran it."""
+        """Raise `NoClusterError` if another supervisor has replaced the one with the pid `supervisor`."""
+        # 0 means that no supervisor is known, which is no sign of a restart.
         if supervisor_of(self._run_dir) not in (0, supervisor):
             raise NoClusterError(RESTARTED)
 
     def _connected(self, supervisor: int) -> LocalCluster:
-        """Return the shared connection. It is made again if it belongs to another supervisor (0: unknown)."""
+        """Return the shared connection. Reconnect if it is not to the supervisor with this pid (0 accepts any)."""
         if self._cluster is not None and supervisor not in (0, self._cluster.supervisor_pid):
             self._cluster.close()  # its specification is that of an earlier cluster
             self._cluster = None

@@ -16,7 +16,10 @@ from dashboard.sources.source import FrameSource
 
 
 def write_scenario(source: FrameSource, look: Look) -> str:
-    """Write the faults and knobs of the shown run beside the screenshots. Return a notice for the user."""
+    """Save the faults and setting changes of the shown run as a scenario file, in the directory of screenshots.
+
+    Return a notice for the user, with the path or the error.
+    """
     path = look.shots_dir / f"raftdeck-scenario-{time.strftime('%H%M%S')}.toml"
     try:
         write_output(path, EXPORT, as_short_toml(_scenario(source, look)))

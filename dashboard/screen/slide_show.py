@@ -2,7 +2,8 @@
 
 A thread plays the lesson and fills slides. It waits wherever a learner would press Enter. The screen's thread
 moves through the slides. A cluster cannot go back, so an earlier slide shows the dashboard as it was then.
-A slide keeps the statements of its text, and says so if the frame beside it contradicts one.
+A statement is a checkable claim about the cluster in a slide's text. If the shown frame (the cluster's status)
+contradicts one, the slide says so. The lab is the lesson's cluster and the means to run commands on it.
 Each step is one numbered slide, which continues on further pages (3, 3b, 3c) as its results come.
 """
 
@@ -47,11 +48,15 @@ class _Page:
     number: int = 1
     """The slide to which it belongs."""
     stated_ms: int = 0
+    """When its last statement was added, in Unix ms."""
     lines: list[tuple[str, str]] = field(default_factory=list)
+    """The text and style of each line."""
     stated: set[str] = field(default_factory=set)
+    """The statements in its text."""
     step: Step = field(default_factory=Step)
     """The step that says what the dashboard shows beside this page."""
     steps_begun: int = 0
+    """How many steps of the lesson have begun. This decides which terms count as explained."""
     begun_ms: int = 0
     measured: tuple[Measured, ...] = ()
     """What its step had measured when its last line came."""
@@ -74,9 +79,10 @@ class SlideShow(Closing):
         start: int = 1,
         reached: Callable[[int], object] = lambda _: None,
     ) -> None:
-        """Begin to play at slide `start`; see `play`. From now on, only the thread of the show uses `lab`.
+        """Start the thread that plays the lesson from slide `start`. From now on, only that thread may use `lab`.
 
-        `way_on` is the hint of the last slide in a track. Without it, that slide stays until the presenter quits.
+        `way_on` is the hint on the last slide if the presenter can go on from there, as in a track of lessons.
+        Without it, that slide stays until the presenter quits. `reached` gets the number of each slide that begins.
         """
         self.is_finished = False
         self._way_on = way_on
@@ -88,9 +94,10 @@ class SlideShow(Closing):
         self._changed = threading.Condition()
         self._pages = [_Page(start, steps_begun=start - 1)]
         self._goal: int | None = start
-        """The slide at which the thread shall begin again."""
+        """The target of a pending jump: the slide at which the thread must begin again."""
         self._reached = reached
         self._at = 0
+        """The cursor: the index of the shown page."""
         self._state = "working"
         """working, waiting (for the presenter), over, or closing."""
         self._progress = ""
@@ -116,19 +123,26 @@ class SlideShow(Closing):
         return self.slide_for(None)
 
     def slide_for(self, frame: ClusterFrame | None) -> Slide:
-        """Return the slide at the cursor. Its text is dimmed if `frame` no longer fits what it says."""
+        """Return the slide at the cursor: its text, and what the dashboard must show beside it.
+
+        If `frame` is from another cluster or contradicts a statement, the text is dimmed and the title says why.
+        """
         with self._changed:
             is_last = self._at == len(self._pages) - 1
             hint = self._last_page_hint() if is_last else "n: next"
             page = self._pages[self._at]
-            earlier = sum(other.number == page.number for other in self._pages[: self._at])
-            letter = ascii_lowercase[min(earlier, len(ascii_lowercase) - 1)] if earlier else ""
+            pages_before = sum(other.number == page.number for other in self._pages[: self._at])
+            letter = (
+                ascii_lowercase[min(pages_before, len(ascii_lowercase) - 1)] if pages_before else ""
+            )
             title = f"{self._lesson.title} · {page.number}{letter}"
             lines = tuple(page.lines)
+            # Keep the question on the screen until its answer begins.
             if not lines and (previous := self._pages[self._at - 1]).has_question:
                 lines = tuple((text, "dim") for text, _ in previous.lines)
-            is_late = frame is not None and 0 < page.stated_ms - frame.unix_ms < LAG_MS
-            total = self._lesson.slides
+            # A frame from just before the statement may not show its effect yet, so it is no contradiction.
+            frame_lags = frame is not None and 0 < page.stated_ms - frame.unix_ms < LAG_MS
+            total = self._lesson.slides  # 0 below, where the title has no slide number
             is_restoring = is_last and self._lab.is_restoring
             if is_restoring:
                 lines = ((RESTORING, "dim"),)
@@ -136,25 +150,25 @@ class SlideShow(Closing):
                 title = OTHER_CLUSTER
                 total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
-            elif frame and not is_late and (facts := corrections(sorted(page.stated), frame)):
+            elif frame and not frame_lags and (facts := corrections(sorted(page.stated), frame)):
                 title = f"Now {', '.join(facts)}; this text is from before"
                 total = 0
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
-            usual = self._lesson.page
-            if step.messages and usual == "main":
-                usual = "messages"
-            shown = step.page or ("ring" if step.logs else usual)
-            unknown = self._lesson.unknown_after(page.steps_begun)
-            is_large = step.logs or unknown is not None
+            default_page = self._lesson.page
+            if step.messages and default_page == "main":
+                default_page = "messages"
+            dashboard_page = step.page or ("ring" if step.logs else default_page)
+            unexplained_terms = self._lesson.unknown_after(page.steps_begun)
+            is_large = step.logs or unexplained_terms is not None
             return Slide(
                 title=title,
                 hint=hint,
                 lines=lines,
                 large=is_large,
-                page=shown,
+                page=dashboard_page,
                 only=step.messages,
-                unknown=unknown,
+                unknown=unexplained_terms,
                 measured=page.measured,
                 since_ms=page.begun_ms,
                 total=total,
@@ -170,10 +184,14 @@ class SlideShow(Closing):
         return self._way_on or "the end"
 
     def turn(self, step: int) -> int | None:
-        """Go one page forward (1) or back (-1). Return the time to show beside it in Unix ms; None for the present."""
+        """Move the cursor one page forward (1), back (-1) or not at all (0). After the newest page, the lesson goes on.
+
+        Return the time to show beside the page, in Unix ms: when the presenter first left it. None means the present.
+        """
         with self._changed:
-            if step == 0 and self._goal is not None:  # these pages are about to go
+            if step == 0 and self._goal is not None:  # a pending jump replaces these pages
                 return None
+            # The show began or jumped here, so the previous slide has no pages and must be played.
             if step < 0 and self._at == 0 and self._pages[0].number > 1:
                 self.go_to(self._pages[0].number - 1)
                 return None
@@ -186,6 +204,7 @@ class SlideShow(Closing):
                 self._progress = ""
                 self._changed.notify_all()
             page = self._pages[self._at]
+            # Remember the moment, so that a return to this page shows the cluster as it was.
             if step > 0 and self._at < len(self._pages) - 1 and page.left_ms is None:
                 page.left_ms = cluster_time.unix_ms()
                 page.supervisor_pid = self._lab.cluster.supervisor_pid if self._lab.shape else None
@@ -215,17 +234,18 @@ class SlideShow(Closing):
     is_attended = True
 
     def say(self, text: str, tone: Tone = "text") -> None:
-        """Add paragraphs. Each begins a new slide if it does not fit."""
+        """Add text to the slide. A paragraph that does not fit begins a new page, and so does every heading."""
         if tone == "heading":
             self._measured_before = len(self._lab.measured)
         for lines in paragraphs(text, self._width):
             is_prose = not lines[0].startswith("  ")
+            # A trailing space marks a line that continues, so that a narrower window can wrap it again.
             flowed = [*(f"{line} " for line in lines[:-1]), lines[-1]] if is_prose else lines
             room = SLIDE_LINES if tone == "heading" else len(lines)
             self._add(flowed, _STYLES[tone], room, statements(text))
 
     def show(self, line: str) -> None:
-        """Add a line of output."""
+        """Add a line of a command's output. The command itself begins with "$ ", and is emphasized."""
         self._add(folded(line, self._width), "strong" if line.startswith("$ ") else "dim")
 
     def show_drawn(self, line: str) -> None:
@@ -235,7 +255,7 @@ class SlideShow(Closing):
         """Do nothing, because the dashboard above the slide already shows the cluster."""
 
     def begin(self, step: Step) -> None:
-        """Turn the dashboard to what the step is about."""
+        """Record on the newest page that this step begins. The step decides what the dashboard shows beside it."""
         with self._changed:
             self._measured_before = len(self._lab.measured)
             self._pages[-1].step = step
@@ -247,13 +267,16 @@ class SlideShow(Closing):
         self._progress = line
 
     def predict(self, step: Step) -> None:
-        """Show the question, and let the room discuss it."""
+        """Show the step's question, with its choices unless it asks for a number, and wait for the presenter."""
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
         self._pages[-1].has_question = True
         self.pause()
 
     def pause(self) -> None:
-        """Wait until the presenter goes on from the last slide."""
+        """Block the lesson's thread until the presenter goes on from the newest page.
+
+        Raises KeyboardInterrupt if the show closes, and `_JumpError` if the presenter jumps to another slide.
+        """
         with self._changed:
             if self._state == "working" and self._goal is None:
                 self._state = "waiting"
@@ -276,7 +299,7 @@ class SlideShow(Closing):
         The first line needs `room` free lines. `stated` are the text's claims about the cluster.
         """
         with self._changed:
-            if self._goal is not None:
+            if self._goal is not None:  # a pending jump replaces these pages
                 return
             for number, line in enumerate(lines):
                 used = len(self._pages[-1].lines)
@@ -289,9 +312,10 @@ class SlideShow(Closing):
                 self._pages[-1].measured = tuple(self._lab.measured[self._measured_before :])
 
     def _number(self, number: int) -> None:
-        """Note that the lesson has reached the slide with this number."""
+        """Give the newest page the number of the slide that the lesson has reached, and report it to `reached`."""
         with self._changed:
             self._pages[-1].number = number
+            # The closing slides come after all steps.
             if number > len(self._lesson.step):
                 self._pages[-1].steps_begun = number
         self._reached(number)
@@ -300,7 +324,7 @@ class SlideShow(Closing):
         """Play the lesson in this thread, and again from each slide to which the presenter jumps."""
         while (start := self._next_start()) is not None:
             try:
-                with contextlib.suppress(KeyboardInterrupt, _JumpError):  # the presenter has left
+                with contextlib.suppress(KeyboardInterrupt, _JumpError):  # closed, or a jump
                     for answer in play(self._lesson, self._lab, self, start, self._number):
                         self.answers.append(answer)
             except Exception as error:  # the screen's thread raises it again
@@ -319,6 +343,7 @@ class SlideShow(Closing):
             self._goal = None
             if start is None or self._state == "closing":
                 return None
+            # The closing slides have no step of their own, and use the last one.
             step = self._lesson.step[min(start, len(self._lesson.step)) - 1]
             self._pages = [_Page(start, step=step, steps_begun=start - 1)]
             self._at = 0

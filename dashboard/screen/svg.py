@@ -31,7 +31,10 @@ _MONO_PAPER: Final = "#292929"
 
 
 def self_contained(svg: str) -> str:
-    """Replace the font of a picture by Rich or Textual, which would be loaded from another server."""
+    """Make an SVG screenshot from Rich or Textual work offline: replace its web font by local fonts.
+
+    The font size and the preserved spaces keep the columns aligned (see the module docstring).
+    """
     head, end, body = svg.partition("</style>")
     head = re.sub(r"@font-face \{.*?\}\s*", "", head, flags=re.DOTALL)
     head = head.replace("Fira Code, monospace", _FONTS).replace("size: 20px", f"size: {_FONT_PX}px")
@@ -43,17 +46,17 @@ def self_contained(svg: str) -> str:
 
 
 def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz: float) -> str:
-    """Return a window that shows `hz` of these screens in a second, and then begins again."""
+    """Return an SVG picture of a titled window that shows these screens in a loop, `hz` per second."""
     distinct_rows = dict.fromkeys(row for rows in screens for row in rows)
-    numbers = {row: number for number, row in enumerate(distinct_rows)}
-    width = round(_CELL_PX * max(map(width_of, numbers), default=1))
+    row_ids = {row: number for number, row in enumerate(distinct_rows)}
+    width = round(_CELL_PX * max(map(width_of, row_ids), default=1))
     height = _ROW_PX * max(map(len, screens))
-    outer = f'width="{width + 2 * _MARGIN_PX}" height="{height + _TITLE_PX + _MARGIN_PX}"'
-    ink, paper = _colours(theme, "text")
+    outer_size = f'width="{width + 2 * _MARGIN_PX}" height="{height + _TITLE_PX + _MARGIN_PX}"'
+    ink, paper = _colours(theme, "text")  # foreground and background
     count = len(screens)
-    step = width + _MARGIN_PX
+    stride_px = width + _MARGIN_PX
     motion = (
-        f"@keyframes play {{ from {{ transform: translateX({(count - 1) * step}px) }} }}"
+        f"@keyframes play {{ from {{ transform: translateX({(count - 1) * stride_px}px) }} }}"
         " @media (prefers-reduced-motion: no-preference) {"
         f" #strip {{ animation: play {count / hz:g}s steps({count}, jump-none) infinite }} }}"
     )
@@ -62,38 +65,39 @@ def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz
         f' viewBox="0 0 {width + 2 * _MARGIN_PX} {height + _TITLE_PX + _MARGIN_PX}" fill="{ink}">',
         f"<style>text {{ font-family: {_FONTS}; font-size: {_FONT_PX}px; white-space: pre }}",
         f"{motion if count > 1 else ''}</style>",
-        f'<rect {outer} rx="8" fill="{paper}" stroke="{ink}" stroke-opacity="0.35"/>',
+        f'<rect {outer_size} rx="8" fill="{paper}" stroke="{ink}" stroke-opacity="0.35"/>',
         f'<text x="50%" y="27" text-anchor="middle" opacity="0.6">{escape(printable(title))}</text>',
         "<defs>",
         *(
             f'<g id="r{number}">{"".join(_pieces(row, theme))}</g>'
-            for row, number in numbers.items()
+            for row, number in row_ids.items()
         ),
         "</defs>",
         f'<svg x="{_MARGIN_PX}" y="{_TITLE_PX}" width="{width}" height="{height}"><g id="strip">',
     ]
-    for place, rows in enumerate(screens, 1 - count):
+    # The last screen is at offset 0 and the others are to its left, so it is the one shown without animation.
+    for position, rows in enumerate(screens, 1 - count):
         uses = (
-            f'<use xlink:href="#r{numbers[row]}" y="{y * _ROW_PX}"/>' for y, row in enumerate(rows)
+            f'<use xlink:href="#r{row_ids[row]}" y="{y * _ROW_PX}"/>' for y, row in enumerate(rows)
         )
-        lines.append(f'<g transform="translate({place * step})">{"".join(uses)}</g>')
+        lines.append(f'<g transform="translate({position * stride_px})">{"".join(uses)}</g>')
     return "\n".join([*lines, "</g></svg></svg>", ""])
 
 
 def _pieces(row: Row, theme: str) -> Iterator[str]:
     """Yield the SVG elements of a row: a rectangle for each coloured background, and the texts."""
-    plain_ink, plain_paper = _colours(theme, "text")
+    plain_foreground, plain_background = _colours(theme, "text")
     column = 0
-    for raw, name in row:
+    for raw, style_name in row:
         text = printable(raw)
-        style = style_of(theme, name)
-        ink, paper = _colours(theme, name)
-        if paper != plain_paper:
+        style = style_of(theme, style_name)
+        foreground, background = _colours(theme, style_name)
+        if background != plain_background:
             box = f'x="{column * _CELL_PX:g}" width="{cell_len(text) * _CELL_PX:g}" height="{_ROW_PX}"'
-            yield f'<rect {box} fill="{paper}" shape-rendering="crispEdges"/>'
+            yield f'<rect {box} fill="{background}" shape-rendering="crispEdges"/>'
         if words := text.strip(" "):
             start = column + len(text) - len(text.lstrip(" "))
-            attributes = f' fill="{ink}"' if ink != plain_ink else ""
+            attributes = f' fill="{foreground}"' if foreground != plain_foreground else ""
             attributes += ' font-weight="bold"' if style.bold else ""
             attributes += ' font-style="italic"' if style.italic else ""
             attributes += ' text-decoration="underline"' if style.underline else ""
@@ -104,7 +108,7 @@ def _pieces(row: Row, theme: str) -> Iterator[str]:
 
 
 def _colours(theme: str, name: str) -> tuple[str, str]:
-    """Return the colours of the text and of its background."""
+    """Return the text colour and the background colour of the style `name`, each as "#rrggbb"."""
     style = style_of(theme, name)
     ink = _hex(style.color, _MONO_INK)
     paper = _hex(style.bgcolor, _MONO_PAPER)

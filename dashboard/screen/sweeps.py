@@ -1,4 +1,4 @@
-"""Starts and stops sweeps. The supervisor runs them, and the frames have their curves.
+"""Starts and stops sweeps. The supervisor runs them, and reports their results in the cluster's status (frames).
 
 A sweep runs the load at several values of one setting (knob). `deck` is the controller: the state that all
 pages share.
@@ -31,9 +31,11 @@ def sweep(deck: Deck, typed: str) -> None:
         tuning.call(_stop)
         return
     try:
+        # Reject ambiguous numbers such as "1.500".
         for word in typed.partition("=")[2].split(","):
             refuse_thousands(word)
         plan = parse_plan(typed, kind=deck.kind)
+        # A value may imply changes of other knobs, and those may need a restart too.
         changes = [
             with_watching({plan.knob.name: value}, frame.knobs or Knobs(), deck.kind)
             for value in plan.values
@@ -53,12 +55,13 @@ def sweep(deck: Deck, typed: str) -> None:
 
 
 def _begin(deck: Deck, plan: SweepPlan) -> None:
-    """Open the laboratory, and start a sweep that the user has confirmed."""
+    """Open the laboratory page, and start the sweep. The user has already confirmed unsafe values and restarts."""
 
     def start(cluster: LocalCluster) -> str:
         cluster.start_sweep(plan.knob.name, plan.values, unsafe=True, restart=True)
         return f"the sweep of {plan.knob.label} has begun"
 
+    # Drop the user's choice of metric, so that the page shows the one that this change affects.
     deck.view = replace(deck.view, lab=deck.view.lab._replace(figure=None))
     deck.turn_to("lab")
     deck.part(Tuning).call(start)

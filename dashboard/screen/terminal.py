@@ -36,10 +36,16 @@ class KeyDecoder:
         encoding = sys.__stdin__.encoding if sys.__stdin__ else "utf-8"
         self._decoder = codecs.getincrementaldecoder(encoding)("ignore")
         self._recent = b""
+        """The last three bytes, to detect a mouse report that is split between two reads."""
         self._raw_bytes_left = 0
+        """How many bytes of a mouse report must still be dropped."""
 
     def decode(self, received: bytes, *, final: bool = False) -> str:
-        """Decode the next bytes. An old mouse report gets three ASCII characters, and Textual skips it."""
+        """Decode the next bytes of input.
+
+        The three raw bytes of an X10 mouse report may not be valid text, so ASCII characters replace them. Textual
+        then skips the report.
+        """
         kept = bytearray()
         for byte in received:
             if self._raw_bytes_left:
@@ -88,14 +94,18 @@ class TerminalApp[Result](App[Result]):
 
     @override
     def run(self, **options: Any) -> Result | None:
-        """Run until the application or its terminal ends."""
+        """Run until the application exits or its terminal disappears, with the replacements of the module docstring."""
+        # Those of stdin, stdout and stderr that are terminals, to be checked for a hang-up.
         self._terminal_fds = tuple(filter(os.isatty, range(3))) if os.isatty(0) else ()
         if self._terminal_fds:
             for name in ("COLUMNS", "LINES"):
                 os.environ.pop(name, None)  # Textual would believe them more than the terminal
         encoding = sys.__stdout__.encoding if sys.__stdout__ else None
-        screen = 1 if os.isatty(1) else 2  # in a browser's tab, stdout carries Textual's protocol
-        buffered = io.BufferedWriter(_Output(screen, "w", closefd=False))
+        screen_fd = (
+            1 if os.isatty(1) else 2
+        )  # in a browser's tab, stdout carries Textual's protocol
+        buffered = io.BufferedWriter(_Output(screen_fd, "w", closefd=False))
+        # A redirected stderr gets what the program prints. On a terminal, Textual must capture it.
         errors = sys.stderr if sys.stderr and not os.isatty(2) else self._capture_stderr
         with (
             _replaced(sys, "__stderr__", io.TextIOWrapper(buffered, encoding, "replace")),
@@ -119,7 +129,10 @@ class TerminalApp[Result](App[Result]):
             self.exit()
 
     def _check_terminal(self) -> None:
-        """Replace a lost terminal by /dev/null, so that printing cannot interrupt the caller's clean-up."""
+        """Detect a lost terminal: set `terminal_lost`, and redirect its file descriptors to /dev/null.
+
+        Otherwise a later print would raise, and interrupt the caller's clean-up.
+        """
         for fd in self._terminal_fds:
             if not os.isatty(fd):
                 self.terminal_lost = True
@@ -129,7 +142,7 @@ class TerminalApp[Result](App[Result]):
 
     @override
     def panic(self, *renderables: RenderableType) -> None:
-        """End with an error. Textual's input thread calls this without setting a return code."""
+        """End with an error, and make `return_code` 1. Textual's input thread calls this without setting a code."""
         self._has_panicked = True
         self._check_terminal()
         super().panic(*renderables)

@@ -66,7 +66,7 @@ _TABLES: Final = {"dark": _DARK, "light": _LIGHT, "mono": _MONO}
 
 @lru_cache(maxsize=1024)
 def style_of(theme: str, name: str) -> Style:
-    """Return the style for a name, also a compound one, in a theme."""
+    """Return the Rich style of a style name in a theme. In a name like "text selected", later words take priority."""
     table = _TABLES[theme]
     found = Style() if theme == "mono" else Style.parse(f"{table['text']} on {BACKGROUNDS[theme]}")
     for word in name.split():

@@ -1,7 +1,8 @@
 """Moves the moment that the dashboard shows: pause, jump, seek, play and marks.
 
 `deck` is the controller: the state that all pages share. The mode "held" means that the display of a live
-cluster is paused.
+cluster is paused, and "replay" that a recording is shown. A frame is the cluster's status at one moment. The
+cursor is the shown time, and `deck.time` is the `Timeline` that holds it.
 """
 
 from dataclasses import replace
@@ -25,9 +26,10 @@ class TimeTravel:
     def __init__(self, deck: Deck) -> None:
         self._deck = deck
         self._played_at_ms: int | None = None
+        """The clock when playback last advanced or was started."""
 
     def play(self) -> bool:
-        """Move a recording's cursor by the time that has passed. Tell whether it has moved."""
+        """Advance a playing recording by the elapsed time, scaled by its speed. Tell whether the cursor has moved."""
         if not self._deck.view.speed:
             return False
         now = self._deck.clock_ms()
@@ -51,11 +53,12 @@ class TimeTravel:
             self.pause_at(self._deck.frame.unix_ms)
 
     def to_present(self) -> None:
-        """Go to the newest frame."""
+        """Go to the newest frame, and drop the selections in the past: a message, a WAL entry, an event."""
         self._deck.view = replace(
             self._deck.view, messages=self._deck.view.messages._replace(chosen=None)
         )
         if self._deck.view.page == "wal":
+            # Opening the page again resets its scroll position and its sought entry.
             self._deck.view = self._deck.view.turned_to("wal")
         if self._deck.view.mode == "replay":
             self._deck.time.to_end()
@@ -64,7 +67,7 @@ class TimeTravel:
         self._deck.view = replace(self._deck.events.left(self._deck.view), mode="live")
 
     def pause_at(self, unix_ms: int | None) -> None:
-        """Show this moment, if there is one."""
+        """Pause the display, and show this moment. Do nothing for None."""
         if unix_ms is None:
             return
         if self._deck.view.mode == "live":
@@ -74,18 +77,19 @@ class TimeTravel:
         self._seek(unix_ms)
 
     def keep_present(self) -> None:
-        """Keep the picture for `recall`. Asking for messages makes the nodes record them, so only their pages do."""
+        """Save the present state of the cluster, so that `recall` can show it beside a slide later."""
         deck = self._deck
+        # Asking for messages makes the nodes record them, so ask only on the pages that show messages.
         has_messages = deck.view.page in ("messages", "ring")
         deck.time.keep(deck.source.messages(group=deck.view.group) if has_messages else ())
 
     def recall(self, unix_ms: int) -> None:
-        """Show the picture that was kept at this time."""
+        """Pause the display, and show the state that `keep_present` last saved at or before this time."""
         self._deck.view = replace(self._deck.view, mode="held")
         self._deck.time.recall(unix_ms)
 
     def _seek(self, unix_ms: int) -> None:
-        """Move the cursor to a time. Say so if that is before the oldest kept frame."""
+        """Move the cursor to a time. Before the oldest kept frame, tell the user why the history ends there."""
         span = self._deck.source.span()
         if span is not None and unix_ms < span[0]:
             if self._deck.time.is_of_earlier_run:
@@ -98,7 +102,7 @@ class TimeTravel:
         self._deck.keep_selection()
 
     def jump(self, step: int, kinds: frozenset[str] | None = None) -> None:
-        """Go to the first frame that shows the next (or previous) event of some kinds."""
+        """Pause at the next (`step` 1) or previous (-1) event of one of `kinds`, or of any kind if that is None."""
         moment = self._deck.time.event_moment(step, kinds)
         if moment is None:
             edge = (
@@ -110,6 +114,7 @@ class TimeTravel:
     def change_speed(self, step: int) -> None:
         """Play a recording slower (-1) or faster (1)."""
         speed = self._deck.view.speed or 1.0
+        # The nearest of the standard speeds, and from there one step.
         place = min(range(len(SPEEDS)), key=lambda index: abs(SPEEDS[index] - speed)) + step
         self._played_at_ms = self._deck.clock_ms()
         self._deck.view = replace(
@@ -124,9 +129,13 @@ class TimeTravel:
                 self._deck.say(f"that was before the oldest frame: {self._deck.source.edge}")
 
     def mark(self, text: str = "") -> None:
-        """Add a note at the cursor: to the recording if that is the present, else only in memory."""
+        """Add a note (a mark) to the events at the cursor. Without a text, it gets the next number.
+
+        Only a live dashboard that may change the cluster writes it to the recording. Otherwise it stays in memory.
+        """
         text = text or f"mark {1 + sum(event.kind == MARK for event in self._deck.time.events)}"
         faults = self._deck.part(Faults)
+        # A read-only dashboard has no undo list, which is what sends requests to the cluster.
         if faults.undo_list is not None and self._deck.view.mode == "live":
             faults.undo_list.mark(text)
             faults.collect()

@@ -3,7 +3,9 @@
 A knob shows its new value at once. Each knob has at most one request at the supervisor, so fast key presses
 become few changes, and a slow membership change does not hold up the other knobs.
 
-A knob is a setting of the running cluster. `deck` is the controller: the state that all pages share.
+A knob is a setting of the running cluster, and a frame is its status at one moment. The load is the built-in
+write workload, and the laboratory is the page with the knobs. In power-loss mode, a power cut loses what a node has
+not synced. `deck` is the controller: the state that all pages share.
 """
 
 import math
@@ -38,33 +40,36 @@ _STALL_MS: Final = 20_000
 
 
 class Tuning:
-    """The changes that one controller makes. Without a runner there are none."""
+    """The changes of knobs that one dashboard requests. A read-only dashboard has no runner, and makes none."""
 
     def __init__(self, deck: Deck, runner: Runner | None) -> None:
         self._deck = deck
         self._runner = runner
         self._queued: dict[str, Value] = {}
+        """Values by knob name that are not sent yet, because an earlier request for the knob is open."""
         self._sent: dict[Future[Knobs], Changes] = {}
+        """The requests that the supervisor has not answered yet."""
         self._calls: list[Future[str]] = []
         self._applied: dict[str, tuple[Value, int]] = {}
         """Values that no frame shows yet, each with the time of the supervisor's answer."""
         self._cut_at_ms: float | None = None
         """When a confirmed power cut is due; infinity while the nodes still restart."""
         self._acked_at_restart: int | None = None
+        """How many writes of the load were acknowledged when the restart for a power cut ended."""
 
     def call(self, what: Callable[[LocalCluster], str]) -> None:
-        """Run a function on the cluster, and show its result or its error."""
+        """Start a function on the cluster in the background, and pause a running tour. `collect` shows its result."""
         if self._in_force() is not None and self._runner is not None:
             if self._deck.tour is not None:
                 self._deck.tour.take_over()
             self._calls.append(self._runner.call(what))
 
     def may_act(self) -> bool:
-        """Tell whether the cluster can be changed from here. If not, say why."""
+        """Tell whether the cluster can be changed from here. If so, resume a paused display; if not, say why."""
         return self._in_force() is not None
 
     def turn(self, knob: Knob, direction: int) -> None:
-        """Go to the next step of a knob."""
+        """Set a knob to its next higher (1) or lower (-1) value, unless it is at the end of its range."""
         if (value := self._value(knob)) is not None and knob.turned(value, direction) != value:
             self.change({knob.name: knob.turned(value, direction)})
 
@@ -112,16 +117,19 @@ class Tuning:
         self._deck.say(f"the load runs at {pace} until you press W")
 
     def cut_power(self) -> None:
-        """Cut the power of all nodes for a second, after a question."""
+        """Ask for confirmation, and then cut the power of all nodes for a second.
+
+        Nodes that are not in power-loss mode are first restarted in that mode.
+        """
         deck = self._deck
         if why := power_refusal(deck.kind):
             deck.say(f"power cut: {why}")
         elif (knobs := self._in_force()) is not None:
-            count = "The load then counts" if knobs.load else "Start a load first (W) to count"
+            load_hint = "The load then counts" if knobs.load else "Start a load first (W) to count"
             detail = "The cut loses what they have not synced."
             frame = deck.source.latest()
             if knobs.load or (frame is not None and takes_load(frame)):
-                detail += f" {count} the lost writes."
+                detail += f" {load_hint} the lost writes."
             deck.dialog = Question(
                 "cut the power of all nodes?",
                 detail if knobs.power_loss else f"{_PREPARATION} {detail}",
@@ -134,7 +142,7 @@ class Tuning:
         self._send({"power_loss": True})
 
     def cancel(self) -> bool:
-        """Give up what is being prepared, for the keys `u` and Escape. Tell whether there was something."""
+        """Cancel a power cut that is being prepared (the keys `u` and Escape). Tell whether there was one."""
         if self._cut_at_ms is None:
             return False
         self._cut_at_ms = None
@@ -144,38 +152,43 @@ class Tuning:
     def _cut(self) -> None:
         """Cut the power of all nodes for one second."""
         self._cut_at_ms = None
+        # The last argument is the cause that the event list shows: the user, with the key c.
         self._deck.part(Faults).act(_POWER_CUT, "all --for 1s", "you (c)")
 
     def change(self, given: Changes) -> None:
-        """Check a change, and make it. Ask first if it gives up durability or restarts the nodes."""
+        """Validate new values of knobs, and send those that differ from the present ones.
+
+        Ask first if a change gives up durability, ends the ledger or restarts the nodes.
+        """
         if (knobs := self._in_force()) is None:
             return
         try:
             for typed in (value for value in given.values() if isinstance(value, str)):
                 refuse_thousands(typed)
+            # Parse the values, and add the changes of other knobs that they imply.
             changes = with_watching(read_changes(given, self._deck.kind), knobs, self._deck.kind)
         except (UsageError, ValueError) as error:
             self._deck.say(str(error))
             return
-        new = [
+        changed = [
             (KNOBS[name], value)
             for name, value in changes.items()
             if value != self._value(KNOBS[name])
         ]
-        risks = [f"{why.capitalize()}." for knob, value in new if (why := knob.warning(value))]
+        risks = [f"{why.capitalize()}." for knob, value in changed if (why := knob.warning(value))]
         if knobs.engine == "ledger" and changes.get("engine", "ledger") != "ledger":
             risks.append(_LEDGER_ENDS)
-        if any(knob.needs_restart for knob, _ in new):
+        if any(knob.needs_restart for knob, _ in changed):
             risks.append(_RESTART)
-        send = partial(self._send, {knob.name: value for knob, value in new})
+        send = partial(self._send, {knob.name: value for knob, value in changed})
         if risks:
-            words = ", ".join(f"{knob.label} to {knob.show(value)}" for knob, value in new)
+            words = ", ".join(f"{knob.label} to {knob.show(value)}" for knob, value in changed)
             self._deck.dialog = Question(f"set {words}?", " ".join(risks), send)
         else:
             send()
 
     def _send(self, changes: Changes) -> None:
-        """Queue changes of knobs for the supervisor, and send those that need not wait."""
+        """Queue changes of knobs for the supervisor, and send those that need not wait. This pauses a running tour."""
         if self._deck.tour is not None:
             self._deck.tour.take_over()
         self._deck.view = replace(self._deck.view, notice="")
@@ -183,7 +196,10 @@ class Tuning:
         self.collect()
 
     def collect(self) -> bool:
-        """Take the supervisor's answers, and send what has waited for them. Tell whether the panel changes."""
+        """Advance all pending work: handle the supervisor's answers, cut the power if due, and send queued changes.
+
+        Tell whether the screen must be redrawn.
+        """
         self._take_answers()
         self._cut_when_due()
         ended = [call for call in self._calls if call.done()]
@@ -202,6 +218,7 @@ class Tuning:
                 deck.say(str(error))
             else:
                 self._applied |= {name: (value, deck.clock_ms()) for name, value in changes.items()}
+            # The restart for a power cut has ended. Schedule the cut, or give it up after an error.
             if self._cut_at_ms is not None and "power_loss" in changes:
                 self._cut_at_ms = None if error else deck.clock_ms() + _REFILL_MS
                 self._acked_at_restart = self._acked()
@@ -211,10 +228,11 @@ class Tuning:
         if self._cut_at_ms is None:
             return
         deck = self._deck
-        if not deck.view.notice:  # the answers to other keys come first
+        if not deck.view.notice:  # do not overwrite the notice of another key
             deck.say("the nodes restart in power-loss mode; then the power fails …   u: cancel")
         due_ms = self._cut_at_ms
         acked = self._acked()
+        # No write since the restart: the cut would lose nothing, so wait longer.
         if acked is not None and acked == self._acked_at_restart:
             due_ms += _STALL_MS
         if deck.clock_ms() >= due_ms:
@@ -229,13 +247,17 @@ class Tuning:
             self._sent[self._runner.tune(due)] = due
 
     def _show_requested(self) -> bool:
-        """Give the view the values that no frame shows yet. Tell whether they have changed."""
+        """Put the requested values that no frame shows yet into the view, so that the knobs show them at once.
+
+        Tell whether the view has changed.
+        """
         deck = self._deck
-        shown_ms = deck.time.history.newest_ms or 0
+        newest_frame_ms = deck.time.history.newest_ms or 0
+        # Forget an applied value once a newer frame has arrived, because that frame shows it.
         self._applied = {
             name: (value, applied_ms)
             for name, (value, applied_ms) in self._applied.items()
-            if applied_ms >= shown_ms
+            if applied_ms >= newest_frame_ms
         }
         requested = {name: value for name, (value, _) in self._applied.items()}
         for changes in (*self._sent.values(), self._queued):
@@ -253,7 +275,10 @@ class Tuning:
         return None
 
     def _in_force(self) -> Knobs | None:
-        """Return the knobs' present values, and end a pause of the display. If nothing can be changed, say why and return None."""
+        """Prepare for a change: resume a paused display, and return the knobs' present values.
+
+        If this dashboard cannot change the cluster, tell the user why and return None.
+        """
         deck = self._deck
         if deck.view.mode == "replay":
             deck.say("in a recording nothing can be changed")
@@ -282,21 +307,26 @@ def spellings(knob: Knob) -> tuple[str, ...]:
 
 
 def typed_changes(text: str) -> dict[str, str]:
-    """Read "value size 1 MiB" or "--sync naive --sync-ms 4". Empty unless each knob has a value."""
-    names = {words: knob.name for knob in KNOBS.values() for words in spellings(knob)}
+    """Parse "value size 1 MiB" or "--sync naive --sync-ms 4" into the typed values by knob name.
+
+    The result is empty unless every part names a knob and gives a value.
+    """
+    name_by_spelling = {words: knob.name for knob in KNOBS.values() for words in spellings(knob)}
     changes = {}
     for assignment in text.removeprefix("--").split(" --"):
-        if assignment in ("unsafe", "restart"):  # a question takes their place
+        if assignment in ("unsafe", "restart"):  # the dashboard asks for confirmation instead
             continue
-        start = f"{assignment.lower().replace('=', ' ')} "
+        normalized = f"{assignment.lower().replace('=', ' ')} "
+        # The longest spelling wins, because one can be the beginning of another.
         words = max(
-            (spelling for spelling in names if start.startswith(f"{spelling} ")),
+            (spelling for spelling in name_by_spelling if normalized.startswith(f"{spelling} ")),
             key=len,
             default="",
         )
-        if not words or any(other.startswith(assignment.lower()) for other in names):
+        # Give up if the part names no knob, or is still only the beginning of a name.
+        if not words or any(other.startswith(assignment.lower()) for other in name_by_spelling):
             return {}
-        changes[names[words]] = assignment[len(words) + 1 :]
+        changes[name_by_spelling[words]] = assignment[len(words) + 1 :]
     return changes
 
 

@@ -1,7 +1,7 @@
 """The verbs that were run from the dashboard, and what undoes the cluster's newest fault.
 
-Frames list the active faults, so every dashboard can undo them, whoever caused them. A dashboard also
-remembers its own verbs, because `u` may come before the frame that shows one.
+Frames (statuses of the cluster) list the active faults, so every dashboard can undo them, whoever caused them.
+A dashboard also remembers its own verbs, because the undo key `u` may come before the frame that shows one.
 
 A verb is an `Action` of the fault table, such as kill or net-isolate.
 """
@@ -29,6 +29,7 @@ from dashboard.screen.writer import Writer
 NOTES_CELLS_MAX: Final = 80
 STEPS_MAX: Final = 200
 OPEN_END_MS: Final = 1 << 62
+"""The end time of a verb that is still running: later than any real time."""
 
 
 class Runner(Protocol):
@@ -42,13 +43,13 @@ class Runner(Protocol):
         """Begin a verb on the selected nodes."""
 
     def end_fault(self, number: int) -> Future[str]:
-        """End one fault. The result is its proof."""
+        """End the fault with this number. The result is a text with the evidence of its effect."""
 
     def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> Future[str]:
         """Add nodes. The result names them."""
 
     def tune(self, changes: Changes) -> Future[Knobs]:
-        """Turn knobs. The user has confirmed what needs a confirmation."""
+        """Change settings (knobs) of the cluster. The user has already confirmed unsafe values and restarts."""
 
     def call(self, what: Callable[[LocalCluster], str]) -> Future[str]:
         """Run a function in a thread of its own. The result is a notice for the user."""
@@ -64,9 +65,10 @@ class Done:
     opposite: Action
     nodes: tuple[int, ...]
     fault: int
+    """The number of its fault; 0 if the verb is not a fault."""
     at_ms: int
     supervisor_pid: int = 0
-    """The next supervisor gives the same numbers to other faults. 0: unknown."""
+    """Identifies the run, because fault numbers start again after a restart. 0: unknown."""
 
     @property
     def key(self) -> tuple[int, int]:
@@ -77,10 +79,12 @@ class Done:
         """Tell whether a later frame shows that nothing is left to undo."""
         if frame is None or frame.unix_ms <= self.at_ms:
             return False
+        # The cluster has been restarted since.
         if self.supervisor_pid not in (0, frame.supervisor_pid):
             return True
         if self.fault:
             return all(fault.number != self.fault for fault in frame.faults)
+        # Without a fault number, it is over when the opposite verb applies to none of its nodes.
         states = {
             node_frame.process.state for node_frame in frame.nodes if node_frame.node in self.nodes
         }
@@ -98,19 +102,20 @@ class _RunningVerb:
 
 
 class UndoList:
-    """The verbs of one controller."""
+    """Sends the verbs of one dashboard to the cluster, collects their results, and remembers how to undo them."""
 
     def __init__(self, runner: Runner) -> None:
         self.all: tuple[UndoStep, ...] = ()
-        """The causes of events. Of very many, the newest are kept."""
+        """The newest verbs, with their times and causes, so that the event list can say who caused an event."""
         self._runner = runner
         self._done: list[Done] = []
+        """The finished verbs that can still be undone."""
         self._taken: set[tuple[int, int]] = set()
         """The supervisor and number of each fault whose undo has begun. Frames may still show it."""
         self._running: list[_RunningVerb] = []
         self._marks: list[Future[Event]] = []
         self._others: dict[Future[str], str] = {}
-        """Requests that are no verbs of the table, with their names."""
+        """The open requests to end a fault or add nodes, each with its name for an error notice."""
 
     @property
     def awaits_fault(self) -> bool:
@@ -128,7 +133,7 @@ class UndoList:
     def begin(
         self, action: Action, selector: str, step: UndoStep, *, undoing: bool = False
     ) -> None:
-        """Begin a verb. `step` describes its time, nodes and cause."""
+        """Begin a verb. `step` describes its time, nodes and cause. `undoing` marks it as the undo of another verb."""
         step = replace(step, end_ms=OPEN_END_MS)
         self.all = (*self.all[-STEPS_MAX:], step)
         future = self._runner.submit(action, selector)
@@ -150,7 +155,7 @@ class UndoList:
             name = self._others.pop(other)
             error = other.exception()
             if error:
-                self._taken.clear()  # the user may try again
+                self._taken.clear()  # an undo may have failed, so let the user try it again
             notices.append(f"{name}: {error}" if error else other.result())
         return [*notices, *(self._finished(work, now_ms, names, supervisor_pid) for work in ended)]
 
@@ -167,35 +172,38 @@ class UndoList:
         self.all = tuple(closed if step is work.step else step for step in self.all)
         if result is None:
             if work.undoing:
-                self._taken.clear()
+                self._taken.clear()  # the undo has failed, so let the user try it again
             if isinstance(error, CommandError):
                 return f"{action.name}: {error}"
             return f"{action.name}: {type(error).__name__}: {error}"
-        undo = ""
+        undo_hint = ""
         if action.undone_by and not work.undoing:
             opposite = ACTIONS_BY_NAME[action.undone_by]
             self._done.append(Done(opposite, result.nodes, result.fault, now_ms, supervisor_pid))
-            undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
+            undo_hint = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
         if action.name == "disk-powercut" and len(nodes) > 2:  # the fault's event has the details
-            return f"{action.name}: {counted(len(nodes), 'node')} lost power{undo}"
+            return f"{action.name}: {counted(len(nodes), 'node')} lost power{undo_hint}"
         notes = "; ".join(line for note in result.notes for line in note.splitlines())
         if len(result.nodes) > 2:  # a note for each node would cover the page
             notes = clip(notes, NOTES_CELLS_MAX)
-        return f"{outcome(result, names)}{undo}   {notes}".rstrip()
+        return f"{outcome(result, names)}{undo_hint}   {notes}".rstrip()
 
     def take_newest_fault(self, frame: ClusterFrame | None) -> Done | None:
-        """Return the newest fault or verb whose effect lasts. It is returned only once."""
+        """Return what the undo key must undo: the newest active fault or verb. None if there is none.
+
+        The candidates are this dashboard's verbs and the faults in `frame`. Each is returned only once.
+        """
         self._done = [done for done in self._done if not done.is_over(frame)]
-        shown = _standing(frame) if frame else []
-        known = {done.key for done in self._done}
-        others = [done for done in shown if done.key not in known | self._taken]
-        found = sorted((*others, *self._done), key=lambda done: done.at_ms)
-        if not found:
+        in_frame = _standing(frame) if frame else []
+        own_keys = {done.key for done in self._done}
+        others = [done for done in in_frame if done.key not in own_keys | self._taken]
+        candidates = sorted((*others, *self._done), key=lambda done: done.at_ms)
+        if not candidates:
             return None
-        if (last := found[-1]) in self._done:
-            self._done.remove(last)
-        self._taken.add(last.key)
-        return last
+        if (newest := candidates[-1]) in self._done:
+            self._done.remove(newest)
+        self._taken.add(newest.key)
+        return newest
 
 
 def _standing(frame: ClusterFrame) -> list[Done]:

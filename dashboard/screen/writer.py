@@ -1,4 +1,8 @@
-"""Writes one key from the dashboard, and follows it to its commit."""
+"""Writes one key from the dashboard, and follows it to its commit.
+
+To follow a write is to keep its `Write` up to date for the screen: its entry in the leader's log, and the answer.
+Only the newest write is followed.
+"""
 
 import threading
 from collections.abc import Callable
@@ -41,12 +45,14 @@ class LiveWriter:
     """A `Writer` for a running cluster. Its threads end with the process at the latest."""
 
     def __init__(self, run_dir: Path, on_put: Callable[[], object] = lambda: None) -> None:
+        """Write to the cluster in `run_dir`. `on_put` is called before each write."""
         self._on_put = on_put
         self.write: Write | None = None
         self._run_dir = run_dir
         self._lock = threading.Lock()
         self._client: Client | None = None
         self._supervisor = 0
+        """The pid of the supervisor for which `_client` was made."""
 
     def put(self, key: str, value: str) -> None:
         """Begin a write in a thread, and follow it in place of the previous one."""
@@ -61,20 +67,20 @@ class LiveWriter:
             self.write = None
 
     def close(self) -> None:
-        """Give up the write."""
+        """Stop following the write, and close the client."""
         self.forget()
         if self._client is not None:
             self._client.close()
 
     def _connected(self, cluster: LocalCluster) -> Client:
-        """Return a client of the cluster's present run. It may have other members, or be another cluster."""
+        """Return the client. After a restart of the cluster, make a new one, because the members may differ."""
         with self._lock:
             earlier = client = self._client
             if client is None or self._supervisor != cluster.supervisor_pid:
                 self._client = client = Client(cluster.endpoints(), TIMEOUT_S, _PATIENT)
                 self._supervisor = cluster.supervisor_pid
         if earlier is not None and earlier is not client:
-            earlier.close()  # without the lock, which the answers of its writes take
+            earlier.close()  # outside the lock, because the callbacks of its writes take it
         return client
 
     def _put(self, write: Write, key: bytes, value: bytes) -> None:
@@ -89,7 +95,11 @@ class LiveWriter:
             )
 
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
-        """Send the write, and look for its entry in the leader's log until the answer is there."""
+        """Send the write, and poll the leader's log for its entry, to record the entry's index and term.
+
+        Stop once the write is answered and its entry is found, `POLLS_AFTER_ANSWER` polls after the answer, or when
+        the dashboard no longer follows it.
+        """
         finder = EntryFinder(cluster, cluster.frame(), key, value)
         group = finder.group
         answered = threading.Event()
@@ -109,7 +119,7 @@ class LiveWriter:
             leader = cluster.frame().leader(group)
             finder.poll(cluster)
             if copies := finder.copies.get(leader or 0):
-                found = copies[0]
+                found = copies[0]  # any further ones come from retries
                 is_found = True
                 self._update(write, group=group, leader=leader, index=found.index, term=found.term)
             if is_answered:

@@ -62,7 +62,9 @@ class LiveSource:
         self._messages = LiveMessages(run_dir)
         self._recorded = RecordedMessages()
         self._retry_at = 0.0
+        """The monotonic time of the next attempt to open the recording."""
         self._edge = NOT_RECORDED
+        """Why the history ends where it does; see `edge`."""
         self._stopping = threading.Event()
         self._past_reader: threading.Thread | None = None
         self._thread = threading.Thread(target=self._work, name="frames", daemon=True)
@@ -121,6 +123,7 @@ class LiveSource:
         span = self.span()
         if span is None or start_ms >= newest[0].unix_ms:
             return found
+        # The part of the range that is before the frames in memory. Its start is exclusive, hence the first -1.
         older = (max(start_ms, span[0] - 1), min(end_ms, newest[0].unix_ms - 1))
         nothing: list[int] = []
         return [
@@ -133,7 +136,10 @@ class LiveSource:
         return (*self._older_events, *self._events)
 
     def messages(self, unix_ms: int | None = None, *, group: int = 0) -> Sequence[MessageRecord]:
-        """Return the newest messages. With `unix_ms`, add the recorded ones from before that time."""
+        """Return the newest messages between the nodes. With `unix_ms`, add the recorded ones from before that time.
+
+        `group` is the Raft group on the screen. Older messages of other groups may be missing.
+        """
         latest = self.latest()
         fresh = self._messages.take(latest.supervisor_pid if latest else 0, group)
         if unix_ms is None:
@@ -147,14 +153,14 @@ class LiveSource:
         return merged(older, fresh)
 
     def take_past(self) -> Sequence[Sample]:
-        """Return the samples that were read from the recording since the last call, oldest first."""
+        """Return the chart samples that were read from the recording since the last call, oldest first."""
         samples: tuple[Sample, ...] = ()
         while self._past:
             samples = self._past.popleft() + samples
         return samples
 
     def close(self) -> None:
-        """End the subscription."""
+        """End the subscription, wait for the reading threads, and close the recording."""
         self._stopping.set()
         self._messages.close()
         self._thread.join()
@@ -163,7 +169,10 @@ class LiveSource:
         self._forget_recording()
 
     def _query_recording[T](self, question: Callable[[Recording], T], otherwise: T) -> T:
-        """Ask the recording of the present run. Return `otherwise` if there is none."""
+        """Return `question(recording)` for the present run, or `otherwise` if its recording is missing or unreadable.
+
+        This opens the recording when needed, at most once in `RETRY_S`, and notes the reason for `edge`.
+        """
         latest = self.latest()
         if latest is None or not self._back_ms:
             return otherwise
@@ -191,18 +200,18 @@ class LiveSource:
     # ---- the threads -------------------------------------------------------------------------
 
     def _work(self) -> None:
-        """Receive frames from the stream."""
+        """Receive frames until `close`. Set `problem` if they stop and the supervisor has released its lock."""
         stream = FrameStream(self._run_dir)
-        silent = 0
+        silent_polls = 0
         try:
             while not self._stopping.is_set():
                 frame = stream.newest(WAIT_S)
                 if frame is not None:
                     self._take(frame)
-                    silent = 0
+                    silent_polls = 0
                     continue
-                silent += 1
-                if silent >= SILENT_POLLS and not FileLock.is_held(self._run_dir):
+                silent_polls += 1
+                if silent_polls >= SILENT_POLLS and not FileLock.is_held(self._run_dir):
                     self.problem = "the supervisor is gone: the cluster is down"
         finally:
             stream.close()
@@ -213,7 +222,7 @@ class LiveSource:
         if latest is None or latest.supervisor_pid != frame.supervisor_pid:
             self._begin_run(frame)
         elif frame.unix_ms <= latest.unix_ms:
-            return  # of the same millisecond
+            return  # times identify frames, so keep only one per millisecond
         else:
             known = self._events[-1].sequence if self._events else 0
             new = [event for event in frame.events if event.sequence > known]
@@ -224,7 +233,7 @@ class LiveSource:
 
     def _begin_run(self, first: ClusterFrame) -> None:
         """Forget an earlier run of the cluster, and read the past of this one."""
-        cluster_time.follow(self._run_dir)
+        cluster_time.follow(self._run_dir)  # use the same time origin as this run
         if self._past_reader is not None:
             self._past_reader.join()
         self._past = deque()
@@ -238,7 +247,7 @@ class LiveSource:
             self._past_reader.start()
 
     def _read_past(self, first: ClusterFrame) -> None:
-        """Read the earlier frames that the charts and the event list need. The charts get their minute first."""
+        """Read the events and chart samples from before `first`, the first received frame, out of the recording."""
         try:
             recording = open_recording(self._run_dir, first)
             if recording is None:
@@ -250,6 +259,7 @@ class LiveSource:
                 )
                 start_ms = first.unix_ms - self._back_ms
                 middle_ms = max(start_ms, first.unix_ms - FINE_MS)
+                # The last minute comes first, because the charts show it.
                 for span in ((middle_ms, first.unix_ms), (start_ms, middle_ms)):
                     self._past.append(tuple(samples_of(recording, *span, self._stopping)))
         except CommandError:

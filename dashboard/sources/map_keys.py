@@ -1,4 +1,4 @@
-"""Reads the first keys of one node's copy of the map, for the page of keys.
+"""Reads the first keys of one node's copy of the key-value map, for the page of keys.
 
 The reads are local. So they need no quorum, and add no entry and no message to what the dashboard shows.
 """
@@ -37,9 +37,13 @@ class MapKeys:
         self._thread: threading.Thread | None = None
         self._newest = Listing()
         self._due = 0.0
+        """The monotonic time of the next read."""
 
     def listing(self, node: int, prefix: str = "") -> Listing:
-        """Return the newest listing at once. It is for another node or prefix until the read ends."""
+        """Return the newest listing at once, and start a read in the background if one is due.
+
+        After a change of `node` or `prefix`, the result is still the old listing until that read ends.
+        """
         is_new = (self._newest.node, self._newest.prefix) != (node, prefix)
         is_reading = self._thread is not None and self._thread.is_alive()
         if (is_new or time.monotonic() >= self._due) and not is_reading:
@@ -50,7 +54,7 @@ class MapKeys:
         return self._newest
 
     def close(self) -> None:
-        """Let a quick read end. A slow one ends by its timeout."""
+        """Wait briefly for a running read. A slower read ends by its own timeout."""
         if self._thread is not None:
             self._thread.join(0.2)
 
@@ -69,9 +73,10 @@ class MapKeys:
         self._newest = found._replace(unix_ms=cluster_time.unix_ms())
 
     def _read(self, node: NodeId, prefix: bytes) -> tuple[Sequence[KeyValue], bool]:
-        """Return the items of one reply, and whether more follow."""
+        """Read the first keys with this prefix from one node. Return their items, and whether there are more."""
         with LocalCluster.attach(str(self._data_dir)) as cluster, cluster.client() as client:
-            if (groups := cluster.spec.groups) > 1:  # such a cluster has no leases
+            # Only `ReadPage` returns leases. A cluster of several groups has none, so a range read is enough.
+            if (groups := cluster.spec.groups) > 1:
                 wanted = Range(prefix, prefix_end(prefix), min(KEYS_MAX, FETCHED_MAX // groups))
                 ranged = client.range(wanted, _TIMEOUT_S, node=node)
                 return ranged.items, ranged.more

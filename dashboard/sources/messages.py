@@ -1,6 +1,7 @@
 """Records of messages for the sources: the newest from the supervisor, older ones from a recording.
 
-A family is a class of routine messages, such as heartbeats. A gap is a record that stands for dropped ones.
+A family is a class of routine messages, such as heartbeats. A gap is a record that stands for dropped ones, and has
+a negative sequence number. A held message is one that a fault keeps from being delivered.
 """
 
 import threading
@@ -30,7 +31,11 @@ _LEFT_OUT: Final = -100
 
 
 def newest(records: Sequence[MessageRecord], group: int = 0) -> list[MessageRecord]:
-    """Return the newest `FAMILY_MAX` records of each family, and held ones. A gap stands for the others of `group`."""
+    """Trim the records to the newest `FAMILY_MAX` of each family, but keep all held messages.
+
+    The shown Raft `group` has its own limit, and a gap marks where its records were dropped. All other groups share a
+    second limit, without a gap.
+    """
     counts: Counter[tuple[str, bool]] = Counter()
     kept: list[MessageRecord] = []
     for record in reversed(records):
@@ -41,6 +46,7 @@ def newest(records: Sequence[MessageRecord], group: int = 0) -> list[MessageReco
             kept.append(record)
         elif count == FAMILY_MAX + 1 and is_shown:
             words = f"older {record.family or 'messages'} are left out; go back in time for them"
+            # Each gap needs a negative sequence number of its own.
             number = _LEFT_OUT - sum(seen > FAMILY_MAX for seen in counts.values())
             kept.append(
                 MessageRecord(
@@ -63,13 +69,17 @@ class LiveMessages:
         self._records: dict[int, Sequence[MessageRecord]] = {}
         """By the pid of their supervisor. It has one entry at most."""
         self._asked_at = 0.0
+        """The monotonic time of the last `take`."""
         self._wanted = 0, 0
         """The supervisor's pid, and the group on the page. If either changes, all records are fetched again."""
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._work, name="messages", daemon=True)
 
     def take(self, supervisor_pid: int, group: int = 0) -> Sequence[MessageRecord]:
-        """Return the records in the order of time: the same object until something changes."""
+        """Return the records fetched so far from this supervisor, oldest first, and keep the thread fetching.
+
+        `group` is the Raft group on the screen. The result is the same object until the records change.
+        """
         self._asked_at = time.monotonic()
         self._wanted = (supervisor_pid, group)
         if self._thread.ident is None:
@@ -81,11 +91,11 @@ class LiveMessages:
         self._stopping.set()
 
     def _work(self) -> None:
-        """Follow the supervisor's messages until `close`, and reconnect after an error."""
+        """Fetch the supervisor's messages until `close`, and reconnect after an error."""
         while not self._stopping.is_set():
             try:
                 self._follow()
-            except CommandError:  # the frames say that the supervisor is gone
+            except CommandError:  # not reported here: `LiveSource.problem` does that
                 self._stopping.wait(IDLE_S)
 
     def _follow(self) -> None:
@@ -109,14 +119,17 @@ class LiveMessages:
 def _with_one_more(
     records: Sequence[MessageRecord], shown: Sequence[MessageRecord]
 ) -> list[MessageRecord]:
-    """Drop the records that are not shown, except the one at each gap's time.
+    """Return the `records` to keep for the next poll: the shown ones, and the first dropped one at each gap.
 
-    Without that record, the next call of `newest` would find no family over its limit, and lose the
-    gap.
+    Without that extra record, the next call of `newest` would find no family over its limit, and lose the gap.
     """
-    numbers = {record.sequence for record in shown}
-    edges = {record.at_us for record in shown if record.sequence < 0}
-    return [record for record in records if record.sequence in numbers or record.at_us in edges]
+    shown_sequences = {record.sequence for record in shown}
+    gap_times_us = {record.at_us for record in shown if record.sequence < 0}
+    return [
+        record
+        for record in records
+        if record.sequence in shown_sequences or record.at_us in gap_times_us
+    ]
 
 
 class RecordedMessages:
@@ -124,16 +137,18 @@ class RecordedMessages:
 
     def __init__(self) -> None:
         self._window = range(0)
+        """The times, in Unix ms, for which `_records` can be returned without another read."""
         self._records: Sequence[MessageRecord] = ()
 
     def before(self, recording: Recording, unix_ms: int) -> Sequence[MessageRecord]:
-        """Return records up to a time, and maybe some later ones."""
+        """Return the recorded messages before a time, and those of the next `AHEAD_MS`, which playback needs soon."""
         span = recording.span()
         if span is None or unix_ms in self._window:
             return self._records
         back_ms = FIRST_BACK_MS
         end_ms = unix_ms + AHEAD_MS
         found = recording.messages(unix_ms - back_ms, end_ms)
+        # Double the range into the past until it has enough records, or covers the start of the recording.
         while len(found) < ENOUGH and unix_ms - back_ms > span[0] - FIRST_BACK_MS:
             found = merged(recording.messages(unix_ms - 2 * back_ms, unix_ms - back_ms), found)
             back_ms *= 2

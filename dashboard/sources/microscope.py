@@ -1,7 +1,8 @@
 """Reads one node's log for the WAL page. The files give the bytes, and one status tells what is durable and committed.
 
 Here, a frame is a record of the WAL file. A window is the part of one segment that the page lists, and a
-sight is the result of reading it.
+`WalSight` is what the page shows of it. The sought entry is the one that the user has asked to go to. The evidence
+is what is known about the committed entries of each Raft group.
 """
 
 from collections import defaultdict
@@ -27,7 +28,7 @@ from wal.tools.survey import walk_segment
 
 TAIL_BYTES: Final = 4096
 ASKED_GROUPS_MAX: Final = 8
-"""The nodes are asked for the effects of the entries in so many of the listed groups, the newest first."""
+"""The nodes are asked what the listed entries did for at most this many Raft groups, the newest first."""
 
 
 class Microscope:
@@ -48,7 +49,11 @@ class Microscope:
         *,
         is_held: bool = False,
     ) -> WalSight:
-        """Read what is new; with `is_held`, keep the list. This never raises for an error of the disk or the log."""
+        """Read the log, and return what the page shows: the newest frames, or those around the `sought` entry.
+
+        With `is_held`, the user has scrolled back, so the list stays as it is. An error of the disk or the log is
+        returned in `problem`, and not raised.
+        """
         try:
             if numbers := segment_numbers(OsFilesystem(), self._directory):
                 return self._read_segments(status, numbers, sought, is_held=is_held)
@@ -79,6 +84,7 @@ class Microscope:
             self._sought = sought
             is_held = False
         window = self._window
+        # Follow the newest segment, unless the user has scrolled back or the window is at the sought entry.
         if window is None or not (is_held or window.is_placed):
             number = self._newest(numbers, limits.head)
             if window is None or window.number != number:
@@ -87,9 +93,11 @@ class Microscope:
         if window.number not in numbers:
             return self._sight(window, status, node, Tail("this segment has been released since"))
         with closing(OsFilesystem().open_read(self._path(window.number))) as file:
+            # Listed frames were overwritten or damaged, so read the segment again.
             if not window.is_unchanged(file):
                 window = self._open(window.number, window.found or 0)
                 is_held = False
+            # A window at the sought entry stops by itself, so it may advance even while held.
             if window.is_placed or not is_held:
                 window.advance(file, limits)
             return self._sight(window, status, node, _tail(window, file, limits, _reported(node)))
@@ -104,16 +112,17 @@ class Microscope:
         return f"{self._directory}/{segment_name(number)}"
 
     def _newest(self, numbers: list[int], head: int | None) -> int:
-        """Return the segment that is being written. The next one may be prepared already."""
+        """Return the number of the segment that is being written. `head` is the write position, if it is known."""
         if head is not None and number_of_position(head) in numbers:
             return number_of_position(head)
+        # The last file may only be prepared for later. It is in use if it begins with a frame of its own.
         with closing(OsFilesystem().open_read(self._path(numbers[-1]))) as file:
             first = next(read_frames(file, numbers[-1], Stop()), None)
         has_begun = first is not None and first.begins_segment(numbers[-1])
         return numbers[-1] if has_begun or len(numbers) == 1 else numbers[-2]
 
     def _locate(self, sought: Sought, numbers: list[int]) -> SegmentWindow | None:
-        """Return a window for the newest frame with a sought entry; None if the log has none."""
+        """Return a window for the newest frame with the sought entry, searching all segments; None if there is none."""
         decoder = Outline(self._directory, defaultdict(Commits))
         for number in reversed(numbers):
             sights = walk_segment(OsFilesystem(), self._directory, position_at(number, 0))
@@ -145,7 +154,7 @@ class Microscope:
 
 
 def _reported(node: NodeFrame | None) -> WalSnapshot | None:
-    """Return what a node says of its log; None if that may be old."""
+    """Return the WAL metrics from a node's status; None if the node has not answered lately."""
     return node.snapshot.wal if node and node.snapshot and node.fresh else None
 
 
@@ -160,13 +169,15 @@ def _limits(node: NodeFrame | None, directory: str) -> Limits:
 
 
 def _tail(window: SegmentWindow, file: ReadFile, limits: Limits, wal: WalSnapshot | None) -> Tail:
-    """Describe what follows the last listed frame."""
+    """Describe the bytes after the last listed frame: more frames, unused space, a write in progress, or damage."""
     offset = window.stop.offset
     end = window.end
     content = file.pread(TAIL_BYTES, offset)
     stop = Stop()
     if next(read_frames(file, window.number, stop, start=offset, uid=window.uid), None):
         return Tail("newer frames")
+    # `stop.ours`: the bytes begin like a frame of this segment. Other bytes may be frames that a lying disk has not
+    # stored yet, so they are damage only before `stored_end`.
     valid_end = limits.durable if stop.ours else limits.stored_end
     if end < valid_end < position_at(window.number + 1, 0):
         words = f"DAMAGED: the node has made more durable ({stop.reason})"

@@ -57,7 +57,7 @@ def _files(directory: Path) -> tuple[tuple[str, int], ...]:
                 if entry.is_file():
                     found.append((str(entry.relative_to(directory)), entry.stat().st_size))
             except OSError:
-                continue  # released meanwhile
+                continue  # the node has just deleted the file
     return tuple(found[:FILES_MAX])
 
 

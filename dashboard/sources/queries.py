@@ -25,7 +25,7 @@ _INSTALLING: Final = "Installing the extra [analytics] into .venv. The query run
 
 
 class Queries:
-    """The screen's thread calls `answer`."""
+    """Runs one SQL query repeatedly in the background. The screen's thread calls `answer`."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
@@ -33,7 +33,9 @@ class Queries:
         self._thread: threading.Thread | None = None
         self._newest: Answer | None = None
         self._due = 0.0
+        """The monotonic time of the next run."""
         self._running = ""
+        """The query that was started last."""
         self._stop = threading.Event()
 
     def answer(self, query: str) -> Answer | None:
@@ -55,7 +57,7 @@ class Queries:
         return self._newest
 
     def close(self) -> None:
-        """Stop the query, and disconnect unless it still waits for a node."""
+        """Stop the query, and disconnect. If the query still waits for a node, leave its connection open."""
         self._stop.set()
         if self._thread is not None:
             self._thread.join(0.2)
@@ -78,7 +80,7 @@ class Queries:
         except UnknownTableError as error:
             self._newest = Answer(query, problem=str(error), logs=error.logs)
         except (ClientError, CommandError, OSError) as error:
-            if self._stop.is_set():
+            if self._stop.is_set():  # we have cancelled the query, so its error is not shown
                 return
             self._newest = Answer(query, problem=str(error))
         self._due = time.monotonic() + EVERY_S
@@ -98,7 +100,7 @@ class Queries:
         require_extra("analytics", "datafusion")
 
     def _connected(self, query: str) -> Warehouse:
-        """Return the connection to the cluster's logs, which the first query makes."""
+        """Return the SQL engine over the cluster's logs. The first call installs it if needed, and connects."""
         if self._warehouse is None:
             self._require_extra(query)
             from cluster.services.sql.warehouse import Warehouse
@@ -111,7 +113,7 @@ class Queries:
 def first_rows(
     warehouse: Warehouse, query: str, count: int, stop: threading.Event | None = None
 ) -> tuple[list[str], list[tuple[object, ...]]]:
-    """Return the columns of a result, and its rows: one more than `count` if it has more."""
+    """Run a query, and return its column names and first `count` rows. One extra row shows that more follow."""
     rows: list[tuple[object, ...]] = []
     with warehouse.stream(query, stop=stop) as batches:
         for batch in batches:

@@ -35,17 +35,18 @@ class ReplaySource:
         return self.recording.frame_at(unix_ms)
 
     def between(self, start_ms: int, end_ms: int, step_ms: int = 0) -> Iterator[ClusterFrame]:
-        """Yield the frames after `start_ms` up to `end_ms`. With `step_ms`, only one per step is decoded."""
+        """Yield the frames after `start_ms` up to `end_ms`. With `step_ms`, decode only one frame per step."""
         if not step_ms:
             yield from self.recording.frames(start_ms + 1, end_ms)
             return
         span = self.recording.span()
-        last = start_ms
-        first = max(start_ms, span[0] if span else end_ms)
-        for moment in range(first + step_ms, end_ms + 1, step_ms):
+        yielded_ms = start_ms
+        from_ms = max(start_ms, span[0] if span else end_ms)
+        for moment in range(from_ms + step_ms, end_ms + 1, step_ms):
             frame = self.recording.frame_at(moment)
-            if frame is not None and frame.unix_ms > last:
-                last = frame.unix_ms
+            # A step without a new frame finds the previous frame again.
+            if frame is not None and frame.unix_ms > yielded_ms:
+                yielded_ms = frame.unix_ms
                 yield frame
 
     def span(self) -> tuple[int, int] | None:

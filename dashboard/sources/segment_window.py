@@ -1,7 +1,8 @@
 """The frames of one segment that the WAL page lists. If the segment grows, only the new frames are read.
 
 A `Sight` is one frame, or a damaged place, as read from the file. The sought entry is the one that the user
-has asked to go to.
+has asked to go to. Damage is "proved" if durable data is known to have been there, so that it is no torn tail.
+An `Outline` decodes frames, and uses the evidence (what is known to be committed) to tell each frame's fate.
 """
 
 from collections import deque
@@ -43,7 +44,7 @@ class Limits(NamedTuple):
 
 
 def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple[int, Action]]:
-    """Return the entries of a frame that a user seeks."""
+    """Return the index and action of each entry in a frame that has the sought key, or else the sought index."""
     header = sight.header
     frame = sight.frame
     key = sought.key
@@ -53,7 +54,8 @@ def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple
         has_index = 0 <= sought.index - header.base_index < header.count
         entries = outline.decode(sight) if has_index and header.group == sought.group else []
         return [(index, action) for index, action in entries if index == sought.index]
-    may_have_key = header.flags or key in bytes(frame.body)  # with flags, the body may be encoded
+    # Decoding is slow, so search the raw bytes first. With flags, the body may be encoded and hide the key.
+    may_have_key = header.flags or key in bytes(frame.body)
     entries = outline.decode(sight) if may_have_key else []
     return [
         (index, action)
@@ -63,15 +65,19 @@ def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple
 
 
 class SegmentWindow:
-    """Moves through a segment. It stays when it has the sought frame in its middle. For one thread."""
+    """A sliding list of the frames of one segment. For one thread.
+
+    It follows the newest frames, but stops once the sought frame is in its middle.
+    """
 
     def __init__(
         self, directory: str, number: int, evidence: Evidence, sought: Sought | None, start: int = 0
     ) -> None:
-        """The first frame with a sought entry from the position `start` on becomes `found`."""
+        """Begin an empty list for segment `number`. The sought entry is searched from the position `start` on."""
         self.number = number
         self.outline = Outline(directory, evidence)
         self.found: int | None = None
+        """The position of the first frame with the sought entry."""
         self.damage: Sight | None = None
         """The first damaged place."""
         self.total = 0
@@ -83,6 +89,7 @@ class SegmentWindow:
         self._start = start
         self._frames = deque[FrameSight](maxlen=FRAMES_KEPT)
         self.uid: int | None = None
+        """The uid in the valid frames, which tells them from those of an earlier use of the file."""
         self._room_after = FRAMES_KEPT // 2
         """How many more frames it takes after the sought one."""
         self._last_search: tuple[int, int] | None = None
@@ -108,7 +115,7 @@ class SegmentWindow:
         ]
 
     def frames(self) -> tuple[FrameSight, ...]:
-        """Return the list, with the fates that the evidence has now."""
+        """Return the listed frames, each with its fate (such as committed) according to the present evidence."""
         explain = self.outline.explain
         return tuple(
             FrameSight(explain(kept.decoded.sight, kept.decoded.actions), kept.content)
@@ -116,24 +123,27 @@ class SegmentWindow:
         )
 
     def is_unchanged(self, file: ReadFile) -> bool:
-        """Tell whether the newest listed frames are still valid."""
+        """Read the newest listed frames from the file again, and tell whether they are still valid and the same."""
         sights = (kept.decoded.sight for kept in reversed(self._frames))
         oldest = self.end - RECHECKED_BYTES
         valid = [
             *takewhile(lambda sight: sight.damage is None and sight.position >= oldest, sights)
         ]
+        # `valid` has the newest frame first, so its last frame is where the read begins.
         start = offset_of_position(valid[-1].position) if valid else 0
         frames = read_frames(file, self.number, Stop(), start=start, uid=self.uid)
         headers = [frame.header for frame in islice(frames, len(valid))]
         return headers == [sight.header for sight in reversed(valid)]
 
     def advance(self, file: ReadFile, limits: Limits) -> None:
-        """Add the new frames, also those behind damage."""
+        """Add the frames that were written since the last call. If proved damage follows them, list it and go on."""
         stop = Stop(self.stop.offset)
         frames = read_frames(file, self.number, stop, start=stop.offset, uid=self.uid)
         if not self._add(map(Sight.of, frames), file, limits.head):
             return
         self.stop = stop
+        # Bytes that are not yet durable may just be a write in progress. The search is slow, so it is repeated only
+        # after the end or the durable position has moved.
         may_be_damaged = self.end < limits.durable or not limits.is_written
         if may_be_damaged and self._last_search != (self.end, limits.durable):
             self._last_search = self.end, limits.durable
@@ -142,11 +152,15 @@ class SegmentWindow:
                 self._add(chain([damage], rest), file, limits.head)
 
     def _add(self, sights: Iterable[Sight], file: ReadFile, head: int | None) -> bool:
-        """Append the frames that are not listed yet. Return False if it stopped early: at `head`, or after the sought frame."""
+        """Append the frames that are not listed yet.
+
+        Return False if it stopped early: at the position `head`, or with enough frames after the sought one.
+        """
+        # Only the last frames stay in the list, so only those are decoded below.
         added = deque[Sight](maxlen=FRAMES_KEPT)
         is_complete = True
-        listed = self._frames[-1].decoded.sight.position if self._frames else -1
-        for sight in (sight for sight in sights if sight.position > listed):
+        last_position = self._frames[-1].decoded.sight.position if self._frames else -1
+        for sight in (sight for sight in sights if sight.position > last_position):
             if not self._room_after or (head is not None and sight.position >= head):
                 is_complete = False
                 break
@@ -175,8 +189,11 @@ class SegmentWindow:
         return sought_entries(sight, self._sought, self.outline)
 
     def _kept(self, sight: Sight, file: ReadFile) -> FrameSight:
-        """Return what the page needs of a frame, without a reference to the chunk that it was read from."""
-        if sight.frame is None:
+        """Return a small copy of a frame for the list: its first bytes, and a few of its entries as text.
+
+        The copy has no reference to the chunk of the file that was read, so that this memory can be freed.
+        """
+        if sight.frame is None:  # a damaged place
             content = file.pread(CONTENT_BYTES, offset_of_position(sight.position))
             return FrameSight(Decoded(sight, []), content)
         if sight.position == self.found:

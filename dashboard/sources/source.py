@@ -50,14 +50,14 @@ class FrameSource(Protocol):
     def messages(self, unix_ms: int | None = None, *, group: int = 0) -> Sequence[MessageRecord]:
         """Return the messages before a time (None: now), oldest first. Later ones may follow them.
 
-        A running cluster records heartbeats and appends only as long as this is called again and again.
-        Of other groups than `group`, older ones may be missing without a gap.
+        A running cluster records heartbeats and appends only as long as this is called again and again. Older
+        messages of Raft groups other than `group` may be missing, without a record that marks the gap.
         """
 
     def take_past(self) -> Sequence[Sample]:
-        """Return, once, samples of what was before the first frame that `latest` returned.
+        """Return chart samples from before the first frame that `latest` returned. Each is returned only once.
 
-        They come some time after it, or never. The caller puts them in front of its history.
+        They arrive some time after that frame, or never. The caller puts them in front of its history.
         """
 
     def close(self) -> None:

@@ -1,5 +1,8 @@
 """The shown moment: moves it through the frames of a source, and finds events before and after it.
 
+A frame is the cluster's status at one time. The cursor is the shown time, and the history has the samples for
+the charts. A run lasts from the cluster's start to its stop.
+
 For a running cluster the history is built from all frames that arrive. For a recording it is read from the
 frames before the shown moment, as far back as the charts need.
 
@@ -55,13 +58,16 @@ class Timeline:
         self.source = source
         self._history = History()
         self.frame: ClusterFrame | None = None
+        """The frame at the cursor."""
         self._events: Sequence[Event] = ()
         self.cursor_ms: int | None = None
         self._marks: list[Event] = []
+        """The user's notes that are not in the recording."""
         self._newest: ClusterFrame | None = None
+        """The newest frame that `collect` has read."""
         self._stills: deque[Still] = deque(maxlen=STILLS_MAX)
         self._still: Still | None = None
-        """The one at the cursor."""
+        """The saved moment that is shown in place of a frame of the source, if any."""
 
     @property
     def history(self) -> History:
@@ -84,19 +90,20 @@ class Timeline:
         return self._still is not None and self._still.frame.supervisor_pid != self.run
 
     def messages(self, group: int) -> Sequence[MessageRecord]:
-        """Return the messages before the cursor. Later ones may follow them."""
+        """Return the messages before the cursor, and maybe later ones. `group` is the Raft group on the screen."""
+        # A saved moment without messages can still get them from the source, unless its run has ended.
         if self._still and (self._still.messages or self.is_of_earlier_run):
             return self._still.messages
         return self.source.messages(self.now_ms, group=group)
 
     def keep(self, messages: Sequence[MessageRecord] = ()) -> None:
-        """Keep the present of a running cluster for `recall`."""
+        """Save the present state of a running cluster as a `Still`, so that `recall` can show it later."""
         self.collect()
         if self._newest is not None:
             self._stills.append(Still(self._newest, self._history, self._events, messages))
 
     def recall(self, unix_ms: int) -> None:
-        """Show the last moment that was kept up to a time, even if the source no longer has it."""
+        """Show the newest `Still` at or before a time, even if the source has dropped its frame. Without one, seek."""
         still = next(
             (kept for kept in reversed(self._stills) if kept.frame.unix_ms <= unix_ms), None
         )
@@ -131,6 +138,7 @@ class Timeline:
         if past := self.source.take_past():
             self._history.put_before(past)
         if newest is None or (self._newest and newest.unix_ms <= self._newest.unix_ms):
+            # Without a new frame, redraw only to show why none arrives.
             return self.source.problem is not None
         self._fill_history(newest.unix_ms)
         self._newest = newest
@@ -149,7 +157,7 @@ class Timeline:
                 self._history.add(frame)
 
     def _forget_run(self) -> None:
-        """Begin with empty charts. A paused display keeps its picture."""
+        """Drop the history and marks after a restart of the cluster. A paused display keeps its moment as a `Still`."""
         if self.cursor_ms is not None and self.frame is not None and self._still is None:
             self._still = Still(self.frame, self._history, self._events)
         self._history = History()
@@ -173,7 +181,7 @@ class Timeline:
         return span is None or self.now_ms >= span[1]
 
     def seek(self, unix_ms: int) -> None:
-        """Put the cursor on a kept frame. Everything is shown as of its time."""
+        """Move the cursor to a time, clamped to the source's frames, and show the frame of that time."""
         span = self.source.span()
         if span is None:
             return
@@ -198,9 +206,12 @@ class Timeline:
         step = 0 if cursor_ms - newest < GAP_MS else STEP_MS
         frames = self.source.between(newest, cursor_ms, step)
         if step:
-            kept = last_before_changes(self.source.moments(newest, cursor_ms), self.source.events())
-            further = filter(None, map(self.source.at, sorted(kept)))
-            frames = iter(merge(frames, further, key=lambda frame: frame.unix_ms))
+            # Sampling must not skip the last frame before a fault or a change of settings.
+            must_keep = last_before_changes(
+                self.source.moments(newest, cursor_ms), self.source.events()
+            )
+            extra_frames = filter(None, map(self.source.at, sorted(must_keep)))
+            frames = iter(merge(frames, extra_frames, key=lambda frame: frame.unix_ms))
         for frame in frames:
             self.history.add(frame)
 
@@ -214,6 +225,7 @@ class Timeline:
             return None
         now_ms = self.now_ms
         frame_at = cache(self.source.at)
+        # An event from just before the cursor may first be shown after it, so the forward search begins earlier.
         first, last = (now_ms - LATE_MS, span[1]) if step > 0 else (span[0], now_ms)
         moments = (
             self._shown_at(event, frame_at)
@@ -241,10 +253,8 @@ class Timeline:
         return after[0] if after else event.unix_ms
 
     def mark(self, text: str) -> None:
-        """Add a note at the cursor.
-
-        It is kept only here. Its number is below 0, so it belongs to no event.
-        """
+        """Add a note at the cursor. It is kept only in memory, and not in the recording."""
+        # A negative sequence number cannot collide with that of a real event.
         number = -1 - len(self._marks)
         self._marks.append(Event(number, self.now_ms, "user", MARK, None, text))
         del self._marks[:-MARKS_MAX]
@@ -258,7 +268,7 @@ class Timeline:
         self._events = events
 
     def frame_moment(self, step: int) -> int | None:
-        """Return the time of the frame after (or before) the cursor."""
+        """Return the time of the next (`step` 1) or previous (-1) frame; None if there is none within `STRIDE_MS`."""
         now = self.now_ms
         if step > 0:
             after = self.source.moments(now, now + STRIDE_MS)

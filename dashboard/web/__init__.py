@@ -1,1 +1,1 @@
-"""The dashboard in a browser: `server` guards the door, and starts a `tab` for each visitor."""
+"""The dashboard in a browser: `server` checks each request, and starts a process for each browser tab."""

@@ -51,9 +51,8 @@ class _Tab(AppService):
         """Return the environment of the tab's process, in which it can import raftdeck."""
         environment = super()._build_environment(width, height)
         environment["PYTHONPATH"] = module_environment().get("PYTHONPATH", "")
-        environment.pop(
-            "NO_COLOR", None
-        )  # NO_COLOR describes the server's terminal, not the browser
+        # NO_COLOR describes the server's terminal, not the browser.
+        environment.pop("NO_COLOR", None)
         return environment | {"TEXTUAL_FPS": "20"}  # not 60: the picture changes ten times a second
 
     @override
@@ -94,9 +93,11 @@ class DeckServer(Server):
     ) -> None:
         """Create one secret token for each of `modes`. Each mode may have `tabs_max` open tabs.
 
-        A mode is an argument of `dashboard.cli.connect.serve_tab`. `user_guard` decides which local users may connect.
+        A mode says what a tab may do, and is an argument of `dashboard.cli.connect.serve_tab`.
+        `user_guard` decides which local users may connect.
         """
         program = [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.connect.serve_tab"]
+        # textual-serve runs this in a shell. `exec` replaces the shell, so that a kill reaches the tab's process.
         super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid())]))
         self._mode_by_token = {secrets.token_urlsafe(24): mode for mode in modes}
         self._tabs_max = tabs_max
@@ -167,10 +168,10 @@ class DeckServer(Server):
 
     @override
     async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
-        """Run a dashboard for as long as the tab is open."""
+        """Run a dashboard process for as long as the browser tab is open, or refuse the tab if too many are open."""
         websocket = web.WebSocketResponse(heartbeat=15, max_msg_size=MESSAGE_BYTES_MAX)
         await websocket.prepare(request)
-        token = request.url.parts[1]
+        token = request.url.parts[1]  # the path is /TOKEN/ws
         mode = self._mode_by_token[token]
         open_tabs = list(self._mode_by_socket.values()).count(mode)
         if open_tabs >= self._tabs_max:

@@ -24,9 +24,10 @@ def _reader(data_dir: Path) -> FileReader:
     """Return the reader of the selected node's files, threads and output."""
 
     def job(deck: Deck) -> Callable[[], PageInputs]:
-        """Return the read for the node that is selected now. Only a process on this machine has readable threads."""
+        """Return the function that reads the files of the node that is selected now. It runs in another thread."""
         node = deck.view.selected
         node_frame = deck.frame.node(node) if deck.frame else None
+        # A node on another host gets no pid, because only local processes have readable threads.
         pid = node_frame.process.pid if node_frame and not node_frame.process.host else None
         return lambda: PageInputs(node_files=read_node_files(node, pid, data_dir))
 
@@ -54,8 +55,9 @@ def _zoom(deck: Deck) -> None:
 
 
 def _turn_peer(deck: Deck, step: int) -> None:
-    """Show the links, or if they are shown, the link to another peer."""
+    """Open the pane of links. If it is already open, select the next (1) or previous (-1) peer."""
     view = deck.view
+    # A node has no link to itself, so the selected node is skipped here and below.
     peer = deck.neighbour(view.selected, 1) if view.peer == view.selected else view.peer
     if view.pane == "links":
         peer = deck.neighbour(peer, step)

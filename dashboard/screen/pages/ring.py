@@ -14,8 +14,9 @@ from dashboard.screen.keys import Key, PageSpec, move_node
 from dashboard.screen.pages import messages
 
 _SHARED: Final = ("back", "hold network", "deliver", "time out", "write", "only")
+"""The commands of the page of messages that also work on this page."""
 _IN_FOOTER: Final = ("back", "write")
-"""The others leave their room to the keys of faults."""
+"""The shared commands that the footer shows. The rest of the footer is needed for the keys of faults."""
 
 
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:

@@ -32,7 +32,10 @@ class _Reader:
 
 
 def _has_tables(deck: Deck) -> bool:
-    """Tell whether there is anything to query: a distributed log (telemetry is one), and no recording is shown."""
+    """Tell whether there is anything to query: no recording is shown, and a distributed log exists.
+
+    Telemetry is stored in such a log too.
+    """
     if deck.frame is None or deck.view.mode == "replay":
         return False
     return any(report.total for report in dlog.reports(deck.frame).values())

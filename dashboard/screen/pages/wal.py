@@ -1,4 +1,7 @@
-"""The WAL microscope. `View.scroll` counts frames back from the sought one, or else from the newest.
+"""The WAL page (the "microscope"), which lists the frames (records) of the selected node's log.
+
+`View.sought` is the entry that the user has asked to go to. `View.scroll` counts frames back from that entry,
+or else from the newest frame. The followed write is a put that the user has sent from the dashboard.
 
 `deck` is the controller: the state that all pages share.
 """
@@ -21,11 +24,12 @@ from dashboard.sources.microscope import Microscope
 
 
 def _reader(data_dir: Path) -> FileReader:
-    """Return the reader of the selected node's WAL. It keeps its place until another node is selected."""
+    """Return the reader of the selected node's WAL."""
+    # A cache of one: the microscope keeps its place in the log until another node is selected.
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], PageInputs]:
-        """Return the read for the present selection. A list that is scrolled back stays as it is."""
+        """Return the function that reads the selected WAL in another thread. A scrolled list gets no new frames."""
         _go_to_write(deck)
         view = deck.view
         status = deck.frame
@@ -43,7 +47,7 @@ def _open(deck: Deck) -> None:
 
 
 def _go_to_write(deck: Deck) -> None:
-    """Go to the write that the user follows, once, as soon as its entry is known."""
+    """Seek the entry of the followed write, if its index is known by now. This happens once per write."""
     if (write := deck.part(Messages).take_entry()) is not None:
         deck.view = replace(deck.view, sought=Sought(write.group, write.index), scroll=0)
 
@@ -51,8 +55,9 @@ def _go_to_write(deck: Deck) -> None:
 def _move(deck: Deck, step: int) -> None:
     """Move the selection by `step` frames, but not beyond the listed ones."""
     if (sight := deck.page_inputs.sight) is not None and sight.frames:
-        chosen = sight.chosen(deck.view.scroll - step)
-        deck.view = replace(deck.view, scroll=sight.chosen(0) - chosen)
+        # `sight.chosen(n)` is the list index at scroll position n, clamped to the list.
+        index = sight.chosen(deck.view.scroll - step)
+        deck.view = replace(deck.view, scroll=sight.chosen(0) - index)
 
 
 def _ask_place(deck: Deck) -> None:
