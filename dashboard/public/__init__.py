@@ -30,6 +30,7 @@ def _load(name: str) -> object:
         from wal.common.extras import require
 
         require("analytics", "datafusion", install=False)
+    # `PREFIX` is "raftdeck." in an installed wheel, and empty in a checkout.
     module, attribute = HOMES[name]
     value = getattr(import_module(PREFIX + module), attribute)
     return globals().setdefault(name, value)  # later uses find the global, and skip this function

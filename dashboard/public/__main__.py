@@ -24,7 +24,7 @@ def _delay_garbage_collection() -> None:
 
     gc.set_threshold(_START_OBJECTS)
     gc.callbacks.append(resume)
-    atexit.register(gc.freeze)
+    atexit.register(gc.freeze)  # the collection at the exit skips frozen objects
 
 
 def main() -> int:

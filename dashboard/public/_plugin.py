@@ -5,6 +5,9 @@
             cluster.net.isolate("leader")
 
 pytest loads this module in every run, so it imports nothing of raftdeck before a test asks for the fixture.
+
+A deck (`Deck`) is the object that the fixture gives to a test. A test that uses `explore` is repeated, with another
+fault in each run. Its exploration chooses those faults, and sums up the runs in a verdict: pass, fail or unknown.
 """
 
 import contextlib
@@ -38,7 +41,7 @@ _SUSPECTS: Final = "raftdeck/suspects"
 _TIMEOUT: Final = pytest.StashKey[object]()
 """The settings of pytest-timeout for a test."""
 _PROPERTY: Final = "raftdeck"
-"""A test has it for each of its runs. Properties reach the main process of xdist, and JUnit XML."""
+"""The name of the user property with a run's summary. Properties reach the main process of xdist, and JUnit XML."""
 _RUNS_SHOWN: Final = 20
 _DISK_KEYWORDS: Final = ("sync_ms", "disk", "hardware")
 
@@ -50,6 +53,7 @@ class _Test:
     seed: int
     exploration: Exploration
     is_repeated: bool = False
+    """Whether the first run has ended, and `Repeater` does the others."""
     is_over: bool = False
     """Whether its exploration has a verdict. A skip or an interrupt leaves it without one."""
 
@@ -70,7 +74,7 @@ class _PlainImports:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Turn off the rewriting of our assertions, before a `conftest.py` imports raftdeck."""
+    """Keep pytest from rewriting the assertions in raftdeck's modules, before a `conftest.py` imports them."""
     finder = _PlainImports()
     sys.meta_path.insert(0, finder)
 
@@ -108,11 +112,11 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: object) -> None:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
-    """Repeat a test that has used `explore`, and explain its failure."""
+    """Run a test. If it uses `explore`, hold back the error of this first run, and do the remaining runs."""
     __tracebackhide__ = True
     if _TEST in item.stash and item.stash[_TEST].is_repeated:
         return (yield)  # `Repeater` has called this hook for a later run
-    _LOGGED[item.nodeid] = []
+    _LOGGED[item.nodeid] = []  # `pytest_runtest_logreport` fills it
     try:
         error = None
         try:
@@ -171,7 +175,7 @@ def _repeat(item: pytest.Item, error: BaseException | None) -> None:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[None]:
-    """After the last run of `explore`, write its report."""
+    """After the last run of a test that uses `explore`, record any error of the teardown, and write the report."""
     __tracebackhide__ = True
     is_between_runs = nextitem is item.parent  # only `Repeater` passes the parent
     if _TEST not in item.stash or is_between_runs:
@@ -192,7 +196,7 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[No
 def _fail_in_teardown(exploration: Exploration, error: BaseException) -> None:
     """Update the verdict of an exploration after its last teardown has raised `error`.
 
-    A failure fails an exploration that had passed. Any other error, such as an interrupt, puts the verdict in doubt.
+    A test failure turns a pass into a fail. Any other error, such as an interrupt, makes the verdict unknown.
     """
     from cluster.testing.fixture import cause_of
 
@@ -233,7 +237,7 @@ def _suspect_key(item: pytest.Item) -> str:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[object]
 ) -> Generator[None, Any]:
-    """With --raftdeck-real, turn the refusal of a fault into a skip."""
+    """With --raftdeck-real, report a test as skipped if it needs a fault that the real server does not support."""
     outcome = yield
     if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:
         return
@@ -241,6 +245,7 @@ def pytest_runtest_makereport(
     from cluster.testing.fixture import note_skip
 
     error = call.excinfo.value
+    # Unwrap an error that is alone in an exception group, as from a task group.
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     if isinstance(error, UnsupportedFaultError):
@@ -326,12 +331,14 @@ def _new_test(item: pytest.Item) -> _Test:
     if seed is None:
         seed = random.SystemRandom().randrange(1_000_000)
     cache = getattr(item.config, "cache", None)
+    # The suspect is the fault that failed this test in an earlier pytest session.
     schedule = schedule_for(
         item.config.getoption("--raftdeck-fault"),
         keeps_going=item.config.getoption("--raftdeck-keep-going"),
         suspect=str(cache.get(_suspect_key(item), "")) if cache else "",
         stops_at_failure=item.config.getoption("usepdb", False),
     )
+    # The exploration names this option in the command that repeats a failure.
     return _Test(seed, Exploration(schedule, tell, "--raftdeck-fault"))
 
 
@@ -384,6 +391,6 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     if request.session.testsfailed > failures_before:
         pool.close()  # the next test must not inherit the cluster of a failed test
         for result in results:
-            if cluster_has_passed(result):  # otherwise an error has named the report
+            if cluster_has_passed(result):  # otherwise the test's error already names the report
                 sys.stderr.write(f"raftdeck: seed {seed}, report: {result.directory / REPORT}\n")
                 sys.stderr.write(f"raftdeck: repeat: {repeat_command}\n")

@@ -3,6 +3,9 @@
 All runs happen within the test's phase "call". So pytest reports one test, and a failure is an ordinary one for `-x`,
 `--pdb`, xdist and JUnit. Between two runs, the hooks for teardown and setup are called as pytest calls them between two tests.
 That needs some private names of pytest; tests/cluster/testing/explore/test_in_pytest.py notices if one changes.
+
+A run is one execution of the test. The exploration chooses the fault of each run, and sums up the runs in a verdict:
+pass, fail or unknown. Its block is the `with` block of `explore` in the test.
 """
 
 import contextlib
@@ -73,6 +76,7 @@ class Repeater:
         """By the number of the run."""
         self._run_number = 0
         self.has_verdict = False
+        """Whether all runs have ended. A skip or an interrupt leaves it False."""
 
     def explore(self, error: BaseException | None, timeout: object) -> None:
         """Do the remaining runs of the test, and raise unless the verdict is pass.
@@ -81,6 +85,7 @@ class Repeater:
         """
         __tracebackhide__ = True
         exploration = self._exploration
+        # The test has returned, but its block is still open.
         if exploration.is_open and error is None:
             raise UsageError("the block of explore must end within the test, not in a fixture")
         self._record_outcome(error)
@@ -103,7 +108,7 @@ class Repeater:
             self._item.ihook.pytest_timeout_set_timer(item=self._item, settings=timeout)
 
     def _tear_down(self) -> bool:
-        """Tear down the fixtures of the current run. Return whether another run should follow."""
+        """Tear down the fixtures of the current run. Return False if that fails and so ends the exploration."""
         __tracebackhide__ = True
         item = self._item
         saved_stash = dict(item.stash._storage)
@@ -111,6 +116,7 @@ class Repeater:
             self._note_failure(failure.error)
         try:
             with failing_if_hung(self._exploration):
+                # With the parent as the next item, fixtures of a wider scope stay for the next run.
                 item.ihook.pytest_runtest_teardown(item=item, nextitem=item.parent)
         except BaseException as error:
             # pytest may tear the test down once more, and plugins then expect their entries in the stash.
@@ -163,6 +169,7 @@ class Repeater:
         report = self._item.ihook.pytest_runtest_makereport(item=self._item, call=call)
         if call.excinfo is not None:
             return call.excinfo.value
+        # Under a strict xfail mark, pytest reports this empty call as failed, only because it has passed.
         is_unexpected_pass = report.longreprtext.startswith("[XPASS(strict)]")
         return _error_of(report) if _has_failed(report) and not is_unexpected_pass else None
 
@@ -179,7 +186,7 @@ class Repeater:
             raise error
         captured_output = list(self._item._report_sections)
         self._failures.setdefault(self._run_number, _Failure(error, captured_output))
-        self._exploration.abandon_block(error)
+        self._exploration.abandon_block(error)  # in case the error has left the block open
         self._exploration.fail(cause_of(error))
 
     def _raise_verdict(self) -> None:
@@ -220,8 +227,8 @@ def _set_up(item: Any) -> None:
     __tracebackhide__ = True
     if inspect.ismethod(item.obj):  # a test method gets a new instance of its class for each run
         vars(item).pop("_instance", None)
-        item.obj = None
-    item._initrequest()
+        item.obj = None  # pytest binds the method again
+    item._initrequest()  # forget the fixture values of the previous run
     call = pytest.CallInfo.from_call(lambda: item.ihook.pytest_runtest_setup(item=item), "setup")
     # The teardown of `tmp_path` expects that a report of the setup was made.
     item.ihook.pytest_runtest_makereport(item=item, call=call)
@@ -237,6 +244,7 @@ def failing_if_hung(exploration: Exploration) -> Iterator[None]:
     the error or hang again in its cleanup.
     """
     seconds = exploration.hang_s
+    # Only the main thread may set a signal handler.
     if seconds is None or threading.current_thread() is not threading.main_thread():
         yield
         return

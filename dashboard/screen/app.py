@@ -1,4 +1,8 @@
-"""The terminal application: ticks, signals, and the screens that show a controller."""
+"""The terminal application: ticks, signals, and the screens that show a controller.
+
+The controller holds the dashboard's state, and runs its commands. After each command, the app "follows" it: the app
+opens or closes dialogs, serves the controller's requests, and paints. A tick is the periodic check for news.
+"""
 
 import asyncio
 import gc
@@ -31,9 +35,9 @@ STDIN: Final = 0
 STDOUT: Final = 1
 STDERR: Final = 2
 _TICKS_PER_PAINT_MAX: Final = 10
-"""Clocks and charts move even if nothing else changes."""
+"""Paint after this many ticks even if nothing has changed, so that clocks and charts move."""
 _PAINT_AGAIN_S: Final = 0.02
-"""A full terminal is asked again after this time."""
+"""If the terminal's output buffer is full, painting is tried again after this time."""
 
 
 class DeckApp(StyledApp[int]):
@@ -48,6 +52,7 @@ class DeckApp(StyledApp[int]):
         self.controller = controller
         self._ticks = 0
         self._is_paint_due = False
+        """Whether `_paint_late` is scheduled."""
         self._dialog: Dialog | None = None
         """The dialog that is on the screen."""
 
@@ -60,11 +65,11 @@ class DeckApp(StyledApp[int]):
 
     @override
     def on_mount(self) -> None:
-        """Begin to tick, and let signals end the dashboard."""
+        """Start the periodic tick, and install the handlers of the signals that end, stop and continue the process."""
         self.app_resume_signal.subscribe(self, lambda _: self.refresh(layout=True))
         if not self.look.ticking:
             return
-        gc.freeze()  # modules stay in memory, and checking them again and again costs 50 ms each time
+        gc.freeze()  # the imported modules stay in memory; scanning them costs each collection 50 ms
         self.set_interval(self.look.tick_s, self.tick)
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
@@ -82,7 +87,7 @@ class DeckApp(StyledApp[int]):
         that. A closed window sends SIGCONT too, and has no terminal any more.
         """
         if os.isatty(STDIN):
-            with self.suspend():
+            with self.suspend():  # leaving this block sets the terminal up again
                 pass
 
     def _leave_on(self, number: signal.Signals) -> None:
@@ -96,7 +101,7 @@ class DeckApp(StyledApp[int]):
     # ---- time and keys ---------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Read what is new and paint what is due."""
+        """Collect new frames and the open page's files. Paint if something has changed, or if a repaint is due."""
         self._ticks += 1
         changed = self.controller.collect()
         if self.look.data_dir is not None:
@@ -107,9 +112,9 @@ class DeckApp(StyledApp[int]):
     def paint(self) -> None:
         """Paint what changed, as soon as the terminal has room for it.
 
-        Textual queues 30 writes. Then it blocks the event loop, and no signal could end the dashboard.
+        After 30 queued writes, Textual would block the event loop, and no signal could end the dashboard.
         """
-        if writable([STDOUT], 0):
+        if writable([STDOUT], 0):  # does not wait
             if self.is_running:
                 for screen in self.screen_stack:
                     if isinstance(screen, DeckScreen):
@@ -129,7 +134,11 @@ class DeckApp(StyledApp[int]):
 
     @override
     async def on_event(self, event: events.Event) -> None:
-        """Give keys and pasted text to an open dialog, and clicks to a page, strictly in their order."""
+        """Route an input event: keys and pasted text to an open dialog, and clicks to the page.
+
+        The app handles these itself, because in Textual's queues one event could overtake another. An event that
+        `is_forwarded` has passed here before, and is bubbling back up from a widget.
+        """
         if isinstance(event, events.AppBlur):
             return  # Textual draws no footer without the focus, and a browser tab begins without it
         if self.return_code is not None and isinstance(event, events.InputEvent):
@@ -143,18 +152,18 @@ class DeckApp(StyledApp[int]):
                 self.screen.take_button(event)
                 await self.action_follow()
         elif isinstance(event, events.Key) and self._is_of_other_layout(event):
-            await self.action_press(event.character or "")
+            await self.action_press(event.character or "")  # shows a hint about the layout
         elif not (is_new_key and isinstance(self.screen, modals.Modal)):
             await super().on_event(event)
-        elif isinstance(event, events.Key):
-            if event.key in ("ctrl+z", "ctrl+l"):
+        elif isinstance(event, events.Key):  # a new key, while a dialog is open
+            if event.key in ("ctrl+z", "ctrl+l"):  # suspend and redraw work in dialogs too
                 self.controller.press(event.key)
             else:
                 await self.screen.take(event)
             await self.action_follow()
 
     def _is_of_other_layout(self, event: events.Key) -> bool:
-        """Tell whether a page gets a letter that is not Latin. No binding would take it."""
+        """Tell whether a key for the page comes from a non-Latin keyboard layout, so that no binding matches it."""
         return isinstance(self.screen, DeckScreen) and bool(layout_hint(event.character or ""))
 
     async def action_press(self, name: str) -> None:
@@ -163,13 +172,16 @@ class DeckApp(StyledApp[int]):
         await self.action_follow()
 
     async def action_follow(self) -> None:
-        """Show what a command has changed. When this returns, a new dialog is ready for keys."""
+        """Bring the screen in line with the controller after a command: its dialog, its requests and its page.
+
+        When this returns, a new dialog is ready for keys.
+        """
         if self.return_code is not None or not self.is_running:
             return  # an app that ends mounts no widgets
         if (dialog := self.controller.dialog) is not self._dialog:
             self._dialog = dialog
             if isinstance(self.screen, modals.PaletteScreen):
-                await self.screen.searched()  # a search would fail on the removed list
+                await self.screen.searched()  # a search must not outlive the palette's list
             if isinstance(self.screen, modals.Modal):
                 await self.pop_screen()
             if dialog is not None:
@@ -184,7 +196,7 @@ class DeckApp(StyledApp[int]):
         """Run the command of a clicked footer key.
 
         Textual would post it as a key press. If a menu opened meanwhile, "u" (undo) would inject a
-        fault there.
+        fault there. So the command runs only if the bottom screen, which has the footer, is still in front.
         """
         modals.clicked(self.screen_stack[0], lambda: self.controller.press(key))
 
@@ -213,9 +225,10 @@ class DeckApp(StyledApp[int]):
         A script that started the dashboard must stop too, or the shell would not take over. Textual's
         own way ends in SIGSTOP, which hangs a terminal without a shell. There, the kernel ignores SIGTSTP.
         """
-        # Without SIGCONT's handler, which would prepare the terminal again and discard the first keys.
+        # Restore the default actions meanwhile: SIGTSTP must stop the process, and our SIGCONT handler would set the
+        # terminal up a second time and discard the first keys.
         numbers = (signal.SIGTSTP, signal.SIGCONT)
-        handlers = {number: signal.signal(number, signal.SIG_DFL) for number in numbers}
+        saved_handlers = {number: signal.signal(number, signal.SIG_DFL) for number in numbers}
         try:
             with self.suspend():
                 os.killpg(os.getpgrp(), signal.SIGTSTP)
@@ -223,11 +236,14 @@ class DeckApp(StyledApp[int]):
         except SuspendNotSupported:
             self.controller.say("only a dashboard in a terminal can be suspended")
         finally:
-            for number, handler in handlers.items():
+            for number, handler in saved_handlers.items():
                 signal.signal(number, handler)
 
     def _await_terminal(self) -> None:
-        """After `bg`, stop again until `fg`. Leave if the window or the shell has gone meanwhile."""
+        """Wait until this job is in the foreground again. Exit if the terminal or the shell has gone meanwhile.
+
+        After `bg`, the kernel stops a job that calls `tcdrain`, until the user types `fg`.
+        """
         try:
             termios.tcdrain(STDOUT)
         except termios.error:
@@ -247,8 +263,8 @@ class DeckApp(StyledApp[int]):
     def _save_screenshot(self) -> None:
         """Write the screen to an SVG file, and say where it is."""
         frame = self.controller.frame
-        stamp = time.strftime("%H%M%S")
-        name = f"raftdeck-{frame.name if frame else 'empty'}-{stamp}.svg"
+        time_of_day = time.strftime("%H%M%S")
+        name = f"raftdeck-{frame.name if frame else 'empty'}-{time_of_day}.svg"
         path = self.look.shots_dir / name
         try:
             write_output(path, EXPORT, self.picture())

@@ -36,22 +36,23 @@ class Canvas(ScrollView, can_focus=False):
         self.paint()
 
     def paint(self) -> None:
-        """Draw again, and refresh the lines that changed."""
+        """Draw the rows again, show or hide the scroll bar, and refresh the lines that changed."""
         width, height = self.size
         if not width or not height:
             return
+        # The virtual height is set only while there is a scroll bar, which takes one column.
         has_bar = self.virtual_size.height > 0
         rows = self._draw(Size(width - 1 if has_bar else width, height))
-        hidden = rows.hidden if isinstance(rows, Scrolled) else 0
-        needs_bar = hidden > 0
-        if needs_bar != has_bar:
+        hidden_rows = rows.hidden if isinstance(rows, Scrolled) else 0
+        needs_bar = hidden_rows > 0
+        if needs_bar != has_bar:  # the rows were drawn for the wrong width
             rows = self._draw(Size(width - 1 if needs_bar else width, height))
-        self.virtual_size = geometry.Size(0, height + hidden if hidden else 0)
-        self.show_vertical_scrollbar = needs_bar  # at once, or it would miss the next keys
-        before = self.rows
+        self.virtual_size = geometry.Size(0, height + hidden_rows if hidden_rows else 0)
+        self.show_vertical_scrollbar = needs_bar  # now, so that the next keys can scroll
+        old_rows = self.rows
         self.rows = rows
         changed = [
-            Region(0, y, width, 1) for y in range(height) if rows[y : y + 1] != before[y : y + 1]
+            Region(0, y, width, 1) for y in range(height) if rows[y : y + 1] != old_rows[y : y + 1]
         ]
         if changed:
             self.refresh(*changed)

@@ -2,6 +2,11 @@
 
 It gets keys (`press`) and time (`collect`). `picture`, `view`, `page_inputs` and `dialog` are what to show;
 `dashboard.screen.app` shows them. The caller gives the clock, the frames, and the runner of verbs.
+
+A frame is the cluster's status at one moment, and the cursor is the moment that is shown. The mode is "live" (the
+cursor follows the newest frame), "held" (the display is paused) or "replay" (a recording). A run is one start of the
+cluster, identified by its supervisor's pid. A verb is an action on the cluster, such as kill. A `Key` is a command
+with its keyboard keys. A notice is a line of text that is shown for some seconds.
 """
 
 from bisect import bisect_right
@@ -47,14 +52,14 @@ FILES_GONE: Final = "this cluster has ended, so its files and keys cannot be rea
 
 
 def _last_down(frame: ClusterFrame) -> int | None:
-    """Return the node whose process has ended last. A dashboard that opens now is likely to restart it."""
+    """Return the dead node whose process ended last, which the user probably wants to restart; None if all live."""
     down = (node_frame for node_frame in listed(frame) if not node_frame.process.state.alive)
     last = max(down, key=lambda node_frame: node_frame.process.since_unix_ms, default=None)
     return last.node if last else None
 
 
 class Controller:
-    """State and commands. Everything runs on the screen's thread."""
+    """The dashboard's state, and the commands that change it. Everything runs on the screen's thread."""
 
     def __init__(
         self,
@@ -68,14 +73,21 @@ class Controller:
         leave_question: str = "",
         large: bool = False,
     ) -> None:
+        """Show the frames of `source`. A recording starts to play from its beginning.
+
+        Without a `runner`, the dashboard is read-only. `tour` is given for the demo, and `slides` for a lesson.
+        `leave_question` is the detail of a question before quitting; if it is empty, none is asked. `large` opens the
+        view for a projector.
+        """
         self.view = View(
             mode="replay" if source.kind == "replay" else "live", demo=tour is not None
         )
         self.view = replace(self.view, readonly=runner is None, large=large)
         self.view = replace(self.view, page="ring") if large else self.view
         self._before_large: Page | None = None
-        """The page from which the key opened the large view."""
+        """The page to which the large view returns."""
         self.requests: list[Request] = []
+        """What the app must do next, such as taking a screenshot."""
         self.refused: Mapping[str, str] = {}
         """Commands that this dashboard refuses, with the reason."""
         self.dialog: Dialog | None = None
@@ -94,13 +106,20 @@ class Controller:
         self._leave_question = leave_question
         self._notice_until_ms = 0
         self._first_seen = False
+        """Whether the initial node has been selected."""
         self._redraw_key: object = None
+        """What was urgent in the previous frame; see `_can_skip_frame`."""
         self._home: Page = "main"
+        """The page to which `go_back` returns."""
         self._with_content: set[Page] = set()
+        """The pages that have had content, and so keep their tab."""
         self._readers: dict[Page, Reader] = {}
         self._read: dict[Page, PageInputs] = {}
+        """The last result of each page's reader."""
         self._present_run: int | None = None
+        """The newest run, as of the last `_follow_run`."""
         self._shown_run: int | None = None
+        """The run of the frame that was shown then."""
         self.collect()
         if source.kind == "replay":
             span = source.span()
@@ -119,9 +138,11 @@ class Controller:
         """The conditions that hold now, out of those that a key can require with `Key.when`."""
         slide = self.view.slide
         found = {
+            # The user may change the cluster.
             "act": self.faults.undo_list is not None and self.view.mode != "replay",
             "demo": self.tour is not None,
             "lesson": self.slides is not None,
+            # The arrow keys turn slides, unless the user has opened another page or the list of events.
             "slide": slide is not None
             and (self.view.page == "main" or self.view.shows(slide.page) or self.view.is_large)
             and not self.view.listing,
@@ -135,23 +156,24 @@ class Controller:
         source = self.source
         time = self.time
         oldest_ms, newest_ms = source.span() or (0, 0)
-        if time.cursor_ms is not None:  # a kept picture can be older than the source's frames
+        if time.cursor_ms is not None:  # a slide's saved frame can predate the source's frames
             oldest_ms = min(oldest_ms, time.cursor_ms)
-        events, later = time.events_around
-        epoch = min(oldest_ms, events[0].unix_ms) if events else oldest_ms
-        if (earlier := self.messages.ring_frame) is not None:
-            count = bisect_right(events, earlier.unix_ms, key=lambda event: event.unix_ms)
+        events, later_events = time.events_around
+        epoch_ms = min(oldest_ms, events[0].unix_ms) if events else oldest_ms
+        # The ring page runs slightly behind. Then show its frame, and only the events up to that frame.
+        if (delayed_frame := self.messages.ring_frame) is not None:
+            count = bisect_right(events, delayed_frame.unix_ms, key=lambda event: event.unix_ms)
             events = events[:count]
         return Picture(
-            earlier or time.frame,
+            delayed_frame or time.frame,
             time.history,
             events,
-            later=later,
+            later=later_events,
             actor=SOMEBODY if self.view.readonly else "you",
             now_ms=time.now_ms,
             newest_ms=newest_ms,
             oldest_ms=oldest_ms,
-            epoch_ms=epoch,
+            epoch_ms=epoch_ms,
             clock_ms=self.clock_ms() if self.view.mode == "live" else time.now_ms,
             steps=self.faults.undo_list.all if self.faults.undo_list else (),
             verdict=self.tour.verdict if self.tour and self.view.mode == "live" else None,
@@ -192,7 +214,7 @@ class Controller:
 
     @property
     def tabs(self) -> tuple[Page, ...]:
-        """The pages that have a tab. One that has had content keeps it, so that no fault moves the tabs."""
+        """The pages that have a tab. A page keeps its tab once it has had content, so that no fault moves the tabs."""
         known = self._with_content
         known.update([name for name in PAGES if name not in known and PAGES[name].has_tab(self)])
         return tuple(
@@ -200,7 +222,7 @@ class Controller:
         )
 
     def explain(self) -> tuple[tuple[str, str], ...]:
-        """Return the words and signs that are on the screen now, with their meanings."""
+        """Return the terms, symbols and tabs on the screen, each with its meaning, for the help. Skips the caption."""
         heights = layout(self.view, self.size)
         rows = compose(
             self.picture, self.view, self.size, self.page_inputs, heights._replace(caption=0)
@@ -214,29 +236,29 @@ class Controller:
         )
 
     def _help(self) -> Help:
-        """Return the sections of the help: terms on the screen, keys, and faults. A search also covers the other pages."""
-        found = [
+        """Return the sections of the help: terms on the screen, keys, and faults. A search also covers other pages."""
+        key_sections = [
             (title, [(" ".join(key.labels), key.help) for key in self.offered(keys) if key.keys])
             for title, keys in sections_on(self.view.helped, self.features).items()
         ]
-        verbs = [
+        fault_lines = [
             (f"x {verb.key}", f"{verb.name} {verb.lasts}".strip() + f": {verb.effect}")
             for verb in choices_for(self.faults.keyed, frame=self.frame)
         ]
         view = self.view
         sections = [
             (ON_SCREEN, list(view.explained)),
-            *found,
-            ("Faults of the selected node", verbs),
+            *key_sections,
+            ("Faults of the selected node", fault_lines),
         ]
         if not view.search:
             return sections
-        others = [
+        other_terms = [
             (term.label, term.meaning)
             for term in all_terms()
             if (term.label, term.meaning) not in view.explained
         ]
-        sections.append((ELSEWHERE, others))
+        sections.append((ELSEWHERE, other_terms))
         for page in PAGES.values():
             if page.name != view.helped and not self.refusal(page.opener):
                 keys = [
@@ -248,7 +270,7 @@ class Controller:
     # ---- time passes -----------------------------------------------------------------------
 
     def collect(self) -> bool:
-        """Read what has arrived since the last call. Tell whether there is something new."""
+        """Take in new frames, results of verbs and captions, and advance a replay. Tell whether to repaint."""
         changed = self.faults.collect()
         changed = self.tuning.collect() or changed
         changed = self._expire_notice() or changed
@@ -262,29 +284,34 @@ class Controller:
         return self._show_slide() or changed
 
     def _can_skip_frame(self) -> bool:
-        """Tell whether the first page can skip this frame, because nothing urgent has changed since the last call."""
-        before = self._redraw_key
+        """Tell whether the new frame needs no repaint, because nothing urgent has changed since the last call.
+
+        This saves CPU on the live main page only. `redraw_key` sums up what is urgent there, such as roles and faults.
+        """
+        previous_key = self._redraw_key
         self._redraw_key = None
-        is_plain = self.view.page == "main" and self.view.mode == "live" and not self.view.large
-        if self.frame and is_plain and not self.source.problem and self.dialog is None:
+        is_live_main_page = (
+            self.view.page == "main" and self.view.mode == "live" and not self.view.large
+        )
+        if self.frame and is_live_main_page and not self.source.problem and self.dialog is None:
             self._redraw_key = redraw_key(self.frame, self.view.group)
-        return before is not None and before == self._redraw_key
+        return previous_key is not None and previous_key == self._redraw_key
 
     def read(self, data_dir: Path) -> bool:
         """Let the open page read the cluster's files. Tell whether there is something new."""
         page = self.view.page
-        if (make := PAGES[page].reader) is None:
+        if (make_reader := PAGES[page].reader) is None:
             return False
         if self.time.is_of_earlier_run:
-            is_news = self.view.notice != FILES_GONE
+            is_new_notice = self.view.notice != FILES_GONE
             self.say(FILES_GONE)
-            return is_news
+            return is_new_notice
         if page not in self._readers:
-            self._readers[page] = make(data_dir)
-        found = self._readers[page].poll(self)
-        if found is None or found == self._read.get(page):
+            self._readers[page] = make_reader(data_dir)
+        inputs = self._readers[page].poll(self)
+        if inputs is None or inputs == self._read.get(page):
             return False
-        self._read[page] = found
+        self._read[page] = inputs
         return True
 
     def stop_reading(self) -> None:
@@ -293,39 +320,45 @@ class Controller:
             self._readers.popitem()[1].close()
 
     def _show_slide(self) -> bool:
-        """Take the slide for the shown frame. Tell whether it has changed."""
+        """In a lesson, put the current slide into the view. Tell whether the slide has changed."""
         if self.slides is None or (slide := self.slides.slide_for(self.frame)) == self.view.slide:
             return False
         self.view = self.view.with_slide(slide)
         return True
 
     def _follow_run(self, shown: ClusterFrame) -> None:
-        """After a restart of the cluster, drop the files that were read and the selections of the earlier run."""
+        """After a restart of the cluster, drop the state that belongs to the earlier run.
+
+        The newest run and the `shown` run can change at different times, because the cursor may be in the past.
+        """
         if self._present_run not in (None, self.time.run):
             self.messages.forget_run()
         if self._shown_run not in (None, shown.supervisor_pid):
             self.stop_reading()
             self._read.clear()
-            view = self.events.left(self.view)
+            view = self.events.left(self.view)  # closes the list of events
             group = view.group if view.group < shown.groups else 0
             self.view = replace(view, group=group, messages=MessageView(only=view.messages.only))
         self._present_run = self.time.run
         self._shown_run = shown.supervisor_pid
 
     def keep_selection(self) -> None:
-        """At first, select the node that went down last, or else the leader. Select only nodes of the shown frame."""
+        """Keep the selected node, and its peer on the links pane, among the nodes of the shown frame.
+
+        The initial selection is the node that went down last, or else the leader.
+        """
         if (frame := self.frame) is None:
             return
         self._follow_run(frame)
-        known = [node_frame.node for node_frame in listed(frame)]
-        if not self._first_seen and (first := _last_down(frame) or frame.leader()):
+        nodes = [node_frame.node for node_frame in listed(frame)]
+        if not self._first_seen and (initial := _last_down(frame) or frame.leader()):
             self._first_seen = True
             if self.dialog is None:  # an open menu keeps its target
-                self.view = replace(self.view, selected=first)
-        if self.view.selected not in known:
-            self.view = replace(self.view, selected=known[0])
-        if self.view.peer not in known:
-            self.view = replace(self.view, peer=known[-1])
+                self.view = replace(self.view, selected=initial)
+        if self.view.selected not in nodes:
+            self.view = replace(self.view, selected=nodes[0])
+        if self.view.peer not in nodes:
+            self.view = replace(self.view, peer=nodes[-1])
 
     def _expire_notice(self) -> bool:
         """Remove the notice once its time is over. Tell whether it was removed."""
@@ -356,6 +389,7 @@ class Controller:
         """Say why a command cannot work here; empty if it can."""
         if key.when == "act" and "act" not in self.features:
             name = key.labels[0] if key.labels else key.command
+            # x opens the fault menu, and u undoes a fault.
             what = "faults are disabled" if key.keys in ("x", "u") else name
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"
@@ -363,7 +397,7 @@ class Controller:
         return self.refused.get(key.command) or key_refusal(self.kind, key.command)
 
     def press(self, name: str) -> None:
-        """Run the command of a key. If it has none on the open page, say so."""
+        """Run the command of a key. If it has none on the open page, show a hint: a wrong layout, or another page."""
         key = next((key for key in self.keys if name in key.names), None)
         if key is not None:
             self.run(key)
@@ -372,7 +406,7 @@ class Controller:
 
     def _page_hint(self, name: str) -> str:
         """Say on which page a key works; empty if it works on none."""
-        if name in SELECTING:
+        if name in SELECTING:  # arrows, Enter and the like mean something else on each page
             return ""
         for page in PAGES.values():
             for key in self.offered(page.keys):
@@ -386,6 +420,7 @@ class Controller:
         if why := self.refusal(key):
             self.say(why)
             return
+        # While a power cut is being prepared, these two commands only cancel it.
         if key.command in ("undo", "back") and self.tuning.cancel():
             return
         key.run(self)
@@ -393,7 +428,7 @@ class Controller:
         self._show_slide()
 
     def answer(self, text: str) -> None:
-        """Close a prompt with its text, or a question with a key."""
+        """Close the dialog with the user's answer: the text of a prompt, or the key for a question ("y" confirms)."""
         dialog = self.dialog
         self.dialog = None
         if isinstance(dialog, Prompt):
@@ -415,7 +450,7 @@ class Controller:
     # ---- pages and nodes -------------------------------------------------------------------
 
     def turn_to(self, page: Page) -> None:
-        """Open a page."""
+        """Open a page. The main page and a node's page also become the target of `go_back`."""
         zoomed = self.view.zoomed and page != "main"
         self.view = replace(self.view.turned_to(page), zoomed=zoomed)
         self._before_large = None
@@ -427,7 +462,7 @@ class Controller:
         page: Page = "main" if self.view.page == self._home else self._home
         pane = self.view.tab
         self.turn_to(page)
-        self.view = replace(self.view, tab=pane)
+        self.view = replace(self.view, tab=pane)  # `turn_to` resets the pane of a node's page
 
     def toggle(self, page: Page) -> None:
         """Open a page, or leave it if it is open."""
@@ -437,8 +472,8 @@ class Controller:
             self.turn_to(page)
 
     def toggle_large(self) -> None:
-        """Open the large view, or return to the page before it."""
-        view = self.events.left(self.view)
+        """Open the large view (the ring page for a projector), or return to the page before it."""
+        view = self.events.left(self.view)  # closes the list of events
         if view.is_large:
             self.view = replace(view, page=self._before_large or "main", large=False)
         else:

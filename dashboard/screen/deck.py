@@ -56,7 +56,7 @@ class Deck(Protocol):
         """What the page shows in addition to the frames."""
 
     def explain(self) -> tuple[tuple[str, str], ...]:
-        """Return the words and signs that are on the screen now, with their meanings."""
+        """Return the terms, symbols and tabs on the screen, each with its meaning, for the help."""
 
     def part[Part](self, kind: type[Part]) -> Part:
         """Return the component of this class: `TimeTravel`, `Faults`, `Tuning` or `Messages`."""
@@ -80,7 +80,7 @@ class Deck(Protocol):
         """Open a page, or leave it if it is open."""
 
     def toggle_large(self) -> None:
-        """Open the large view, or return to the page before it."""
+        """Open the large view (the ring page for a projector), or return to the page before it."""
 
     def neighbour(self, node: int, step: int) -> int:
         """Return the node `step` places after `node` in the list, wrapping around at its ends."""
@@ -89,4 +89,4 @@ class Deck(Protocol):
         """Select a node, as a click does."""
 
     def keep_selection(self) -> None:
-        """Select the leader when one appears for the first time. Select only nodes of the shown frame."""
+        """Keep the selected node, and its peer on the links pane, among the nodes of the shown frame."""

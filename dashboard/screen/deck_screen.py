@@ -1,6 +1,8 @@
 """The screen below all dialogs: header, tabs, page, caption, timeline and footer, with keys and mouse.
 
-`deck` is the controller: the state that all pages share.
+`deck` is the controller: the state that all pages share. A `Key` is a command with its keyboard keys, and its "word"
+is its label in the footer. A shortcut is a footer item for two keys in a row: `x` for the fault menu, and then the key
+that kills or restarts the selected node.
 """
 
 import re
@@ -55,7 +57,7 @@ class PageTabs(Tabs, can_focus=False):
 
 
 class KeyFooter(Footer):
-    """A footer that replaces its keys only if they change, because a click meanwhile is lost."""
+    """A footer that rebuilds its widgets only if the keys change, because a click during a rebuild is lost."""
 
     _shown: object = None
 
@@ -83,6 +85,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         super().__init__()
         self._deck = deck
         self._pressed_row: int | None = None
+        """The row of the page on which the mouse button went down."""
         self.page = Canvas(self._page_rows, "page")
         self._header = Canvas(
             lambda size: (header_row(deck.picture, deck.view, size.width),), "header"
@@ -95,7 +98,9 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._tabs = PageTabs(*tabs, active=deck.view.page, id="tabs")
         self._heights: Layout | None = None
         self._bars_for: object = None
+        """The state for which the tabs and the footer were last built."""
         self._shortcuts: tuple[tuple[str, str], ...] = ()
+        """For each shortcut, its key in the fault menu and its label."""
 
     def _page_rows(self, size: Size) -> tuple[Row, ...]:
         """Draw the open page at the height that the layout has planned.
@@ -116,17 +121,17 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         yield KeyFooter(id="footer", compact=True)
 
     def on_mount(self) -> None:
-        """Follow the tabs and the scroll bar."""
+        """Watch the scroll bar and the active tab for changes by the user, and lay out the widgets."""
         self.watch(self.page, "scroll_y", self._scrolled, init=False)
         self.watch(self._tabs, "active", self._tab_chosen, init=False)
         self._arrange()
 
     def on_resize(self) -> None:
-        """Divide the new size."""
+        """Lay out the widgets for the new size."""
         self._arrange()
 
     def paint(self) -> None:
-        """Show what has changed."""
+        """Repaint what has changed, and move the scroll bar to the position that the controller has."""
         if not self.is_mounted:  # on a busy machine, the first tick comes before the widgets
             return
         deck = self._deck
@@ -135,6 +140,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         for canvas in (self._header, page, self._caption, self._timeline):
             canvas.paint()
         if isinstance(page.rows, Scrolled):
+            # The scroll keys do not know how long the page is, so limit the position here.
             deck.view = replace(deck.view, scroll=min(deck.view.scroll, page.rows.hidden))
             if deck.view.scroll != round(page.scroll_y):
                 page.scroll_to(y=deck.view.scroll, animate=False, immediate=True, force=True)
@@ -151,21 +157,25 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 widget = self.get_child_by_id(name)
                 widget.display = height > 0
                 widget.styles.height = height
-        playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
-        shortcuts = self._shortcuts
+        # The footer's words depend on these; see `_word`.
+        playback = view.mode, not view.speed, deck.tour and deck.tour.is_over
+        old_shortcuts = self._shortcuts
         self._shortcuts = (
             deck.part(Faults).shortcuts if view.page == "main" and not view.slide else ()
         )
-        state = view.page, deck.tabs, playing, deck.features, deck.kind, size.width
-        if state != self._bars_for:
-            self._bars_for = state
+        bars_state = view.page, deck.tabs, playback, deck.features, deck.kind, size.width
+        if bars_state != self._bars_for:
+            self._bars_for = bars_state
             self._show_tabs(size.width)
             self.refresh_bindings()
-        elif self._shortcuts != shortcuts:
+        elif self._shortcuts != old_shortcuts:
             self._reword_footer()
 
     def _reword_footer(self) -> None:
-        """Update the footer's words in place if its keys are the same. New widgets would delay each move of the selection."""
+        """Update the footer's labels in place, or rebuild the footer if its keys have changed.
+
+        The shortcuts name the selected node. Rebuilding the widgets would delay each move of the selection.
+        """
         words = {
             active.binding.key_display: active.binding.description
             for active in self.active_bindings.values()
@@ -182,6 +192,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     def _show_tabs(self, width: int) -> None:
         """Show the tabs of the available pages, with wider gaps and their keys if there is room."""
         shown = self._deck.tabs
+        # The cells that are left for each tab after the titles.
         spare = (width - sum(len(PAGES[name].title) for name in shown)) // max(1, len(shown))
         for tab, page in zip(self._tabs.query(Tab), PAGES.values(), strict=True):
             tab.display = page.name in shown
@@ -196,18 +207,20 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     @property
     @override
     def active_bindings(self) -> dict[str, ActiveBinding]:
-        """The bindings for the footer: those of the open page first, and as many as fit whole."""
+        """The bindings that Textual's footer shows: as many of the page's commands as fit."""
         bound = super().active_bindings
         shown = self._fitting(self._footer_keys())
         found = {}
+        # "back" comes first, and help and quit come last.
         for key in sorted(shown, key=lambda key: (key.command in _ALWAYS, key.command != "back")):
-            # A click on a shortcut opens the menu. The footer shows only one binding of each action.
+            # A shortcut's first name, such as "xk", has no binding, so it borrows that of the menu's key.
             active = bound.get(key.names[0]) or bound[key.names[1]]
             binding = replace(
                 active.binding,
                 description=self._word(key),
                 key_display=key.labels[0],
                 show=True,
+                # The footer shows only one binding of each action, so each item gets its own.
                 action=f"app.press({key.names[0]!r})",
             )
             found[key.names[0]] = active._replace(binding=binding)
@@ -223,17 +236,19 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 continue
             keys.append(key)
             if key.command == _MENU:
-                first = key.names[0]
-                for second, words in shortcuts:
-                    keys.append(replace(key, keys=f"{first}{second} {first}", footer=words))
+                menu_key = key.names[0]
+                for verb_key, words in shortcuts:
+                    # The first name is the label, such as "xk". The second is the key that has a binding.
+                    keys.append(replace(key, keys=f"{menu_key}{verb_key} {menu_key}", footer=words))
         return keys
 
     def _fitting(self, keys: list[Key]) -> list[Key]:
         """Return the commands that fit into the footer. Help and quit get their room first."""
-        room = self.app.size.width
-        # These come last: the keys that the tabs name, and beside a shortcut the one that opens a node.
+        free_cells = self.app.size.width
+        # Optional commands get their room last: those that open a page which has a tab, and, in a narrow footer
+        # with a shortcut, Enter.
         optional = {PAGES[name].opener.command for name in self._deck.tabs}
-        if self._shortcuts and room < SHORTCUTS_FROM:
+        if self._shortcuts and free_cells < SHORTCUTS_FROM:
             optional |= {key.command for key in keys if key.names[0] == "enter"}
         by_priority = sorted(
             keys, key=lambda key: (key.command not in _ALWAYS, key.command in optional)
@@ -241,8 +256,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         shown = []
         for key in by_priority:
             cells = len(key.labels[0] + self._word(key)) + _KEY_SPACING_CELLS
-            if cells <= room:
-                room -= cells
+            if cells <= free_cells:
+                free_cells -= cells
                 shown.append(key)
         return shown
 
@@ -252,10 +267,10 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         tour = self._deck.tour
         if key.when == "demo" and tour and tour.is_over:
             return ""
-        if key.command == "live":
+        if key.command == "live":  # it jumps to the present, or to the end of a recording
             return {"live": "", "held": key.footer, "replay": "end"}[view.mode]
         if key.command == "pause display" and view.mode != "live" and not view.speed:
-            return "play"
+            return "play"  # the display is paused already
         return key.footer
 
     # ---- the mouse -------------------------------------------------------------------------
@@ -274,15 +289,18 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             self.page.paint()
 
     def take_button(self, event: events.MouseDown | events.MouseUp) -> None:
-        """Give a click to a page with controls. The app calls this, so that later keys cannot overtake it."""
+        """Handle a mouse button: a press and a release on one row of the page are a click for its `click` handler.
+
+        The app calls this directly, so that later keys cannot overtake the click.
+        """
         deck = self._deck
         area = self.page.region
         row = event.screen_y - area.y if area.contains_point(event.screen_offset) else None
-        pressed = self._pressed_row
+        pressed_row = self._pressed_row
         self._pressed_row = None
         if isinstance(event, events.MouseDown):
             self._pressed_row = row
-        elif row is not None and row == pressed and (click := PAGES[deck.view.page].click):
+        elif row is not None and row == pressed_row and (click := PAGES[deck.view.page].click):
             click(deck, event.screen_x, row, Size(*self.page.size))
 
     def on_click(self, event: events.Click) -> None:
@@ -297,11 +315,11 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 moment_at(deck.picture, deck.view, self.size.width, event.screen_x)
             )
         elif PAGES[deck.view.page].click and deck.view.page != "node":
-            return  # see `take_button`
+            return  # `take_button` has handled it; on a node's page, a click also selects nodes
         elif event.widget is self.page and deck.frame and 0 <= y < len(self.page.rows):
-            first = re.findall(r"\w+", plain(self.page.rows[y]))[:1]
+            first_word = re.findall(r"\w+", plain(self.page.rows[y]))[:1]
             for node_frame in deck.frame.nodes:
-                if first == [deck.names(node_frame.node)]:
+                if first_word == [deck.names(node_frame.node)]:
                     deck.select(node_frame.node)
                     if event.chain == 2 and deck.view.page == "main":
                         deck.turn_to("node")

@@ -25,7 +25,7 @@ class Question:
 
 @dataclass(slots=True)
 class Menu:
-    """The fault menu. Only the user changes its `node`, while the selection moves when its node is removed."""
+    """The open fault menu. `node` is its target, which stays even if that node is removed and the selection moves."""
 
     node: int
     has_region: bool = field(default=False, kw_only=True)

@@ -1,4 +1,8 @@
-"""The selected event in the event list. Selecting one does not change the shown moment."""
+"""The selected event in the event list. Selecting one does not change the shown moment.
+
+The cursor is the shown moment. The list is open while `View.chosen` has the sequence number of an event. The methods
+return a changed copy of the view.
+"""
 
 from bisect import bisect_right
 from dataclasses import replace
@@ -16,7 +20,7 @@ class EventList:
         self._time = time
 
     def opened(self, view: View) -> View | None:
-        """Select the newest event up to the cursor, and show the list; None if there is no event."""
+        """Return the view with the list open at the newest event up to the cursor; None if there is no event."""
         events = filtered(self._time.events, view.filter)
         if not events:
             return None
@@ -25,12 +29,13 @@ class EventList:
         return replace(view, chosen=chosen)
 
     def moved(self, view: View, step: int) -> View:
-        """Move the selection by this many events."""
-        numbers = [event.sequence for event in filtered(self._time.events, view.filter)]
-        if not numbers:
+        """Return the view with the selection moved by `step` events. If no event is left, close the list."""
+        sequences = [event.sequence for event in filtered(self._time.events, view.filter)]
+        if not sequences:
             return self.left(view)
-        index = numbers.index(view.chosen) if view.chosen in numbers else len(numbers)
-        return replace(view, chosen=numbers[max(0, min(len(numbers) - 1, index + step))])
+        # If the selected event is gone, start from the end of the list.
+        index = sequences.index(view.chosen) if view.chosen in sequences else len(sequences)
+        return replace(view, chosen=sequences[max(0, min(len(sequences) - 1, index + step))])
 
     def chosen(self, view: View) -> Event | None:
         """Return the selected event, if it still exists."""
@@ -38,5 +43,5 @@ class EventList:
         return next((event for event in events if event.sequence == view.chosen), None)
 
     def left(self, view: View) -> View:
-        """Close the list."""
+        """Return the view with the list closed."""
         return replace(view, chosen=None)

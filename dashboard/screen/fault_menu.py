@@ -1,7 +1,9 @@
 """The fault menu (key `x`): makes keys and descriptions from the table of actions.
 
 A verb is an `Action` of the fault table, such as kill or net-isolate. A selector names the nodes that it acts
-on.
+on. A frame is the cluster's status at one moment, and a node frame is one node's part of it. The kind of a cluster says
+what its nodes run: raftdeck's own node, a user's program or a real server. A part is a set of nodes that run the same
+commands.
 """
 
 from collections.abc import Sequence
@@ -53,12 +55,18 @@ def _refusal(action: Action, node_frame: NodeFrame | None, frame: ClusterFrame |
         return f"{frame.names(node_frame.node)} is not a learner"
     if action.name == "lead" and node_frame.node in frame.learners():
         return f"{frame.names(node_frame.node)} is a learner"
+    # The remaining checks are about disk faults on a node that has no disk metrics.
     if action.group != "disk" or action.word == "heal" or node_frame.disk is not None:
         return ""
-    is_watched = frame.knobs is not None and frame.knobs.power_loss
-    if lacks_wal(node_frame, frame.kind) and not is_watched:
+    # In power-loss mode, a tracer intercepts the node's file operations, and can inject the fault there.
+    has_power_loss_mode = frame.knobs is not None and frame.knobs.power_loss
+    if lacks_wal(node_frame, frame.kind) and not has_power_loss_mode:
         return f"{frame.names(node_frame.node)} has not used the service wal"
-    if frame.kind.needs_watcher and action.name in frame.kind.needs_power_loss and not is_watched:
+    if (
+        frame.kind.needs_watcher
+        and action.name in frame.kind.needs_power_loss
+        and not has_power_loss_mode
+    ):
         return "needs power-loss mode (K)"
     return ""
 
@@ -68,30 +76,34 @@ def choices_for(
     node_frame: NodeFrame | None = None,
     frame: ClusterFrame | None = None,
 ) -> tuple[Choice, ...]:
-    """Return every verb as a choice, for a node if one is given."""
-    found: list[Choice] = []
+    """Return a menu row for each verb. With `node_frame`, a row also says why its verb does not apply to that node."""
+    choices: list[Choice] = []
     for action in actions:
         key = action.key
         refusal = _refusal(action, node_frame, frame)
-        other = next(
-            (choice.name for choice in found if choice.key == key and not choice.refused), None
+        # Two verbs may share a key. The first one that applies gets it.
+        key_owner = next(
+            (choice.name for choice in choices if choice.key == key and not choice.refused), None
         )
-        if node_frame is not None and other is not None and not refusal:
-            refusal = f"{key} is {other}"
+        if node_frame is not None and key_owner is not None and not refusal:
+            refusal = f"{key} is {key_owner}"
         effect = effect_of(action, frame.kind if frame else None) or action.help
+        # The row shows the duration separately.
         effect = effect.removesuffix(f", {_lasts(action, None)}")
-        if action.name == "disk-full":
+        if action.name == "disk-full":  # the menu runs it with `--writes all`
             effect = "its disk is full: every write fails with ENOSPC"
-        elif not action.effect:
+        elif not action.effect:  # the text is a sentence of the help, so make it a phrase
             effect = effect[:1].lower() + effect[1:].removesuffix(".")
-        found.append(Choice(key, action.name, effect, _lasts(action, frame), action.asks, refusal))
-    return tuple(found)
+        choices.append(
+            Choice(key, action.name, effect, _lasts(action, frame), action.asks, refusal)
+        )
+    return tuple(choices)
 
 
 def action_for(
     actions: Sequence[Action], key: str, node_frame: NodeFrame, frame: ClusterFrame
 ) -> Action | None:
-    """Return the verb of a second key that applies to a node now; None if there is none."""
+    """Return the verb that has this key in the menu and applies to the node now; None if there is none."""
     for action in actions:
         if action.key == key and not _refusal(action, node_frame, frame):
             return action
@@ -99,20 +111,23 @@ def action_for(
 
 
 def selector_for(action: Action, frame: ClusterFrame, node: int) -> str:
-    """Return the nodes that a key acts on: the selected one, and for a partition the largest minority with it."""
+    """Return the selector for a menu verb: the node, or for a partition the largest minority that includes it."""
+    # Only the nodes of the same part count towards its majority.
     nodes = [node_frame.node for node_frame in frame.around(node).nodes]
     if action.name != PARTITION or node not in nodes:
         return frame.names(node)
     minority = max(1, (len(nodes) - 1) // 2)
     start = nodes.index(node)
+    # Take the node and those after it, wrapping around at the end.
     return frame.names.join([*nodes[start:], *nodes[:start]][:minority])
 
 
 def options_for(action: Action, frame: ClusterFrame | None) -> str:
-    """Return the options that follow the selector.
+    """Return the command-line options that the menu appends to the selector: a longer `--for`, or nothing.
 
-    In a slow cluster, a fault of the usual length would end before a failover. So it gets the longest one.
+    In slow motion, a fault of the usual duration would end before a failover. So it gets the maximum duration.
     """
+    # With "limit", `--for` says when the fault ends. For other verbs it sets a pace or a delay.
     is_timed = action.options.get("for_ms") and action.duration == "limit"
     if is_timed and action.reversible and frame and is_slow(frame):
         return f" --for {FOR_MS_MAX // 1000}s"
@@ -121,20 +136,20 @@ def options_for(action: Action, frame: ClusterFrame | None) -> str:
 
 def _lasts(action: Action, frame: ClusterFrame | None) -> str:
     """Say how long a fault from the menu lasts: "for 5 s", "until undone", or nothing."""
-    if options_for(action, frame):
+    if options_for(action, frame):  # it has the maximum duration
         return "until undone"
     for_ms = action.options.get("for_ms")
     return f"for {for_ms / 1000:g} s" if for_ms and action.reversible else ""
 
 
 def absence(frame: ClusterFrame, node: int) -> str:
-    """Say that a node was removed; empty if the frame has it."""
+    """Return the message that a node has left the cluster; empty if it is still in the frame."""
     is_there = any(node_frame.node == node for node_frame in frame.nodes)
     return "" if is_there else f"{frame.names(node)} has left the cluster"
 
 
 def node_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:
-    """Return the content of the fault menu for one node."""
+    """Return the fault menu for one node: its title, what the loss of the node would mean, and the verbs."""
     if why := absence(frame, node):
         return FaultMenu(frame.names(node), why, ())
     node_frame = frame.node(node)
@@ -147,6 +162,7 @@ def node_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Acti
     ]
     if region := frame.hardware.region(node):
         choices.append(Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
+    # The verbs of `FIRST` come first, in that order. All others tie, and so keep their order.
     choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
     return FaultMenu(target, _outlook(frame.around(node), node, group), tuple(choices))
 
@@ -168,33 +184,38 @@ def _target_text(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
 
 def region_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:
     """Return the content of the fault menu for the whole region of a node."""
-    view = node_menu(
+    menu = node_menu(
         frame, node, group, [action for action in actions if action.name not in _FOR_ONE_NODE]
     )
     if absence(frame, node) or not (region := frame.hardware.region(node)):
-        return view
+        return menu
     nodes = frame.hardware.by_region(node_frame.node for node_frame in frame.nodes)[region]
     effects = {
         PARTITION: f"splits {region} from the other regions",
         "region": f"back to {frame.names(node)} alone",
     }
     choices = tuple(
-        replace(choice, effect=effects.get(choice.name, choice.effect)) for choice in view.choices
+        replace(choice, effect=effects.get(choice.name, choice.effect)) for choice in menu.choices
     )
-    danger = dangers(frame, group).get(region)
+    # Words such as "the quorum needs"; "" if the region may fail, and None if that is unknown.
+    needed_by = dangers(frame, group).get(region)
     outlook = ""
-    if danger is not None:
-        outlook = f"{danger} {region}" if danger else f"{region} may fail"
+    if needed_by is not None:
+        outlook = f"{needed_by} {region}" if needed_by else f"{region} may fail"
     return FaultMenu(f"{REGION}{region} ({frame.names.join(nodes)})", outlook, choices)
 
 
 def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
-    """Say what a group could still do without this node."""
+    """Say whether a Raft group would keep its quorum without this node, and how many more nodes could then fail.
+
+    For a system without roles or without a majority rule, only count the other running nodes.
+    """
     if not has_roles(frame) or any(not part.needs_majority for part in frame.parts):
         running = sum(node_frame.fresh for node_frame in frame.nodes if node_frame.node != node)
         return counted(running, "other node runs", "other nodes run")
     reachable = set(frame.connected(group))
     others = set(frame.connected(group, without=node))
+    # During a membership change, these are the voters of the set that is closer to losing its majority.
     voters = frame.deciding(group, others)
     needed = quorum_size(len(voters))
     left = len(others.intersection(voters))
@@ -205,6 +226,7 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     if left < needed:
         return f"{words}: NO QUORUM"
     if (spare := spare_nodes(frame, group, others)) < 0:
+        # A quorum is connected, but too few of its nodes can vote, or none can lead.
         return f"{words}: TOO FEW ARE READY"
     election = ", and an election" if frame.leader(group) == node else ""
     margin = f"{spare} more may fail" if spare else "no node to spare"

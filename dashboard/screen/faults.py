@@ -1,7 +1,9 @@
 """Runs the verbs of the fault menu and the palette, and undoes them.
 
 A verb is an `Action` of the fault table, such as kill or net-isolate. A selector names the nodes that it acts
-on. `deck` is the controller: the state that all pages share.
+on. `deck` is the controller: the state that all pages share. A frame is the cluster's status at one moment. A
+declared fault is one that a user's recipe defines. The tour is the scripted demo; `take_over` pauses it when the user
+changes the cluster.
 """
 
 from collections.abc import Sequence
@@ -35,21 +37,22 @@ from dashboard.screen.undo import Runner, UndoList
 from node.hardware.machines import REGION
 
 _IN_FOOTER: Final = {"kill": "kill", "start": "restart", "restart": "restart"}
+"""The verbs that have a shortcut in the footer, with their labels."""
 
 
 class Faults:
-    """The verbs of one controller. Without a runner there are none."""
+    """Runs and undoes verbs for one controller. Without a runner, the dashboard is read-only and offers none."""
 
     def __init__(self, deck: Deck, runner: Runner | None, actions: Sequence[Action]) -> None:
         self.actions = tuple(actions)
         self.undo_list = None if runner is None else UndoList(runner)
         self._deck = deck
         self._undos = 0
-        """Presses of `u` that wait until the last fault has begun."""
+        """Pending presses of `u`. They wait until the verb that injects the last fault has returned."""
 
     @property
     def usable(self) -> Sequence[Action]:
-        """The verbs that this dashboard offers."""
+        """The verbs that work on this kind of node. The verb for declared faults needs a cluster that has some."""
         if "act" not in self._deck.features:
             return ()
         verbs = verbs_for(self._deck.kind, self.actions)
@@ -67,19 +70,20 @@ class Faults:
         deck = self._deck
         if deck.frame is None or not isinstance(deck.dialog, Menu):
             return None
-        view = region_menu if deck.dialog.has_region else node_menu
-        whole = view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
-        return replace(whole, page=deck.dialog.page)
+        build_menu = region_menu if deck.dialog.has_region else node_menu
+        menu = build_menu(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
+        return replace(menu, page=deck.dialog.page)
 
     @property
     def shortcuts(self) -> tuple[tuple[str, str], ...]:
-        """For the footer: the menu's keys that kill and restart the selected node, each with its words."""
+        """For the footer: the menu keys that kill or restart the selected node now, as pairs of key and label."""
         deck = self._deck
         frame = self._deck.frame
         node = self._deck.view.selected
         if frame is None or deck.view.mode != "live" or deck.source.problem or absence(frame, node):
             return ()
         verbs = [verb for verb in self.keyed if verb.name in _IN_FOOTER]
+        # Verbs may share a key, so take for each key the verb that applies to the node now.
         keys = dict.fromkeys(verb.key for verb in verbs)
         found = filter(None, (action_for(verbs, key, frame.node(node), frame) for key in keys))
         return tuple((verb.key, f"{_IN_FOOTER[verb.name]} {deck.names(node)}") for verb in found)
@@ -92,7 +96,7 @@ class Faults:
             return
         deck.dialog = Menu(deck.view.selected)
         if deck.view.mode == "held":
-            deck.press("G")  # a fault affects the present, so show the present
+            deck.press("G")  # the display is paused; G shows the present, which a fault affects
 
     def choose(self, key: str) -> None:
         """Handle a key in the fault menu: change its target or its page, close it, or inject the key's fault."""
@@ -118,21 +122,24 @@ class Faults:
         frame = deck.source.latest()
         if frame is None:
             return
-        if why := absence(frame, node):
+        if why := absence(frame, node):  # the node was removed while the menu was open
             deck.say(why)
             return
         action = action_for(self.actions, key, frame.node(node), frame)
         if action is None:
             deck.say(layout_hint(key) or f"{key}: this key does nothing for {deck.names(node)} now")
             return
-        words = REGION + region if menu.has_region else selector_for(action, frame, node)
-        words += options_for(action, frame)
+        arguments = REGION + region if menu.has_region else selector_for(action, frame, node)
+        arguments += options_for(action, frame)
         if action.name == "disk-full":  # otherwise the log would first fill its prepared segments
-            words += " --writes all"
-        self.ask_or_act(action, words, f"you (x {key})")
+            arguments += " --writes all"
+        self.ask_or_act(action, arguments, f"you (x {key})")
 
     def ask_or_act(self, action: Action, selector: str, cause: str) -> None:
-        """Run a verb, after a question if nothing undoes it."""
+        """Run a verb, unless these nodes do not support it. If it cannot be undone, ask for confirmation first.
+
+        `selector` may be followed by options. The list of events shows `cause`, such as "you (x k)".
+        """
         if why := verb_refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
         elif action.name == DECLARED and self._is_endless(selector):
@@ -157,30 +164,36 @@ class Faults:
         return any(fault.name in name and not fault.has_end for fault in declared)
 
     def act(self, action: Action, selector: str, cause: str, *, undoing: bool = False) -> None:
-        """Run a verb now. The events show `cause`."""
+        """Start a verb without asking, and record it for undo. `selector` may be followed by options.
+
+        The list of events shows `cause` beside what the verb does. With `undoing`, the verb is itself an undo, and
+        cannot be undone.
+        """
         if self.undo_list is None:
             self._deck.say("faults are disabled: this dashboard is read-only")
             return
         if self._deck.tour is not None:
             self._deck.tour.take_over()
-        now = self._deck.clock_ms()
-        known = (
+        now_ms = self._deck.clock_ms()
+        all_nodes = (
             [node_frame.node for node_frame in self._deck.frame.nodes] if self._deck.frame else []
         )
-        words = set(map(self._deck.names.renamed, selector.partition(" ")[0].split(",")))
-        regions = self._deck.frame.hardware.regions_of(known) if self._deck.frame else {}
-        named = [
+        # Find the nodes that the selector names, directly or by region, so that their events get the cause. For any
+        # other selector, such as "leader", assume all nodes until the verb's result names them.
+        selector_names = set(map(self._deck.names.renamed, selector.partition(" ")[0].split(",")))
+        regions = self._deck.frame.hardware.regions_of(all_nodes) if self._deck.frame else {}
+        named_nodes = [
             node
-            for node in known
-            if words & {self._deck.names(node), REGION + regions.get(node, "")}
+            for node in all_nodes
+            if selector_names & {self._deck.names(node), REGION + regions.get(node, "")}
         ]
-        step = UndoStep(now, now, tuple(named or known), cause)
+        step = UndoStep(now_ms, now_ms, tuple(named_nodes or all_nodes), cause)
         self.undo_list.begin(action, selector, step, undoing=undoing)
         self._deck.say(f"{action.name} {selector} …")
         self.collect()
 
     def collect(self) -> bool:
-        """Show the results of the verbs that have ended. Tell whether there are any."""
+        """Show the results of the verbs that have ended, and run pending undos. Tell whether any verb has ended."""
         if self.undo_list is None:
             return False
         deck = self._deck
@@ -195,7 +208,7 @@ class Faults:
         return bool(notices)
 
     def undo(self) -> None:
-        """Undo the cluster's newest active fault."""
+        """Undo the cluster's newest active fault. If a fault is still being injected, `collect` waits for it first."""
         self._undos += 1
         self.collect()
 
@@ -204,7 +217,7 @@ class Faults:
         last = undo_list.take_newest_fault(self._deck.source.latest())
         if last is None:
             self._deck.say("there is nothing to undo")
-        elif last.opposite.ends_faults:
+        elif last.opposite.ends_faults:  # a verb such as heal would end other faults too
             if self._deck.tour is not None:
                 self._deck.tour.take_over()
             undo_list.end_fault(last.fault)
@@ -212,7 +225,7 @@ class Faults:
             self.act(last.opposite, self._deck.names.join(last.nodes), "you (u)", undoing=True)
 
     def add_nodes(self, count: str = "1") -> None:
-        """Add the nodes that the user has typed, such as "2" or "--learner --region asia"."""
+        """Add nodes to the cluster. `count` is the typed arguments, such as "2" or "--learner --region asia"."""
         deck = self._deck
         try:
             joining = Joining.read(split_command(count))

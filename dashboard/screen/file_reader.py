@@ -15,17 +15,21 @@ READ_EVERY: Final = 5
 
 
 class FileReader:
-    """A `dashboard.screen.keys.Reader`. `job` returns what the thread is to run."""
+    """A `dashboard.screen.keys.Reader`. `job` takes the controller, and returns the function that reads the files."""
 
     def __init__(self, job: Callable[[Deck], Callable[[], PageInputs]]) -> None:
         self._job = job
         self._thread = ThreadPoolExecutor(1, "reader")
         self._reading: Future[PageInputs] | None = None
         self._subject: object = None
+        """The node and the log entry that the last read was for."""
         self._ticks = 0
 
     def poll(self, deck: Deck) -> PageInputs | None:
-        """Return a new result. While the display is paused, only another node or place is read."""
+        """Return the result of a read that has just ended, or else None. Start the next read if one is due.
+
+        A live display reads periodically. Any display reads when the user selects another node or log entry.
+        """
         found = None
         view = deck.view
         self._ticks += 1

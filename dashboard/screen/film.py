@@ -34,13 +34,15 @@ class Film:
         self._theme = theme
         self._ascii = ascii_only
         self._view = View(mode=mode, group=group)
+        # A film has no tabs and no footer, so the page gets their rows.
         full = layout(self._view, size)
         self._layout = full._replace(tabs=0, footer=0, page=full.page + full.tabs + full.footer)
         self._history = History()
         self._first_ms = 0
+        """The time of the first frame; 0 before it."""
 
     def pass_by(self, frame: ClusterFrame) -> None:
-        """Keep what later pictures need from a frame, which must be newer than the last one."""
+        """Add a frame to the charts' history without drawing it. It must be newer than the last one."""
         self._history.add(frame)
         self._first_ms = self._first_ms or frame.unix_ms
 
@@ -54,6 +56,7 @@ class Film:
             now_ms=frame.unix_ms,
             newest_ms=frame.unix_ms,
             oldest_ms=self._first_ms,
+            # Event times count from the first frame, or from the first event if that is older.
             epoch_ms=min([self._first_ms, *(event.unix_ms for event in frame.events[:1])]),
             clock_ms=frame.unix_ms,
             actor=SOMEBODY,
@@ -63,7 +66,7 @@ class Film:
         return tuple(ascii_row(row) for row in rows) if self._ascii else rows
 
     def __call__(self, frame: ClusterFrame) -> str:
-        """Return the same as text for a terminal: lines, without a newline at the end."""
+        """Return the screen for a frame as text for a terminal, without a newline at the end."""
         rows = self.rows(frame)
         if not self._theme:
             return screen_text(rows).rstrip("\n")

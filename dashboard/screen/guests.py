@@ -1,6 +1,7 @@
 """Which keys and verbs the dashboard does not offer for a kind of node, and why.
 
-A verb is an `Action` of the fault table, such as kill or net-isolate.
+A verb is an `Action` of the fault table, such as kill or net-isolate. A kind (`NodeKind`) says what the nodes run, such
+as a user's program or a real server, and which features they have. A `Key` is a command of the dashboard.
 """
 
 from collections.abc import Iterable, Mapping
@@ -26,7 +27,7 @@ _FEATURES: Final[Mapping[str, Feature]] = {
 
 
 def key_refusal(kind: NodeKind, command: str) -> str:
-    """Return why the command of a key cannot work; "" if it can."""
+    """Return why a command of the dashboard cannot work on this kind of node; "" if it can."""
     if command == "node add":
         return kind.lacks_verb("add")
     if command == "step":
@@ -39,7 +40,7 @@ def key_refusal(kind: NodeKind, command: str) -> str:
 
 
 def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
-    """Return the keys with the help that is true of these nodes."""
+    """Return the commands, with the help of "hold network" corrected if raftdeck cannot hold the nodes' timers."""
     if kind.exposes_timers:
         return tuple(keys)
     words = "hold all messages, and release them; timers keep running"
@@ -47,13 +48,20 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
 
 
 def verb_refusal(action: Action, kind: NodeKind) -> str:
-    """Return why a verb cannot work. One that the caller has added to the table is left to the caller's runner."""
+    """Return why a verb cannot work on this kind of node; "" if it can.
+
+    A custom verb, which is not in the built-in table, is never refused here: the runner decides.
+    """
     return refusal(action, kind) if action.name in ACTIONS_BY_NAME else ""
 
 
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
-    """Return the verbs that work on these nodes."""
+    """Return the verbs that work on this kind of node.
+
+    If raftdeck cannot hold the nodes' timers, the description of the verb that holds messages says so.
+    """
     usable = tuple(action for action in actions if not verb_refusal(action, kind))
+    # Drop a verb such as "disk heal" if its group has no usable fault that it could end.
     groups = {verb.group for verb in usable if not verb.ends_faults}
     usable = tuple(verb for verb in usable if verb.group in groups)
     if kind.exposes_timers:

@@ -11,7 +11,10 @@ _SAME_KEY: Final = dict(zip(_CYRILLIC + _CYRILLIC.upper(), _LATIN + _SHIFTED, st
 
 
 def layout_hint(typed: str) -> str:
-    """Say that a key or a command was typed in a layout that is not Latin; empty if it was not."""
+    """Return a hint to switch the keyboard layout if the text has non-Latin letters; otherwise "".
+
+    For Cyrillic, the hint also shows what the same keys type in the US layout.
+    """
     if not any(_is_foreign(letter) for letter in typed):
         return ""
     latin = "".join(_SAME_KEY.get(letter, letter) for letter in typed)
@@ -21,5 +24,5 @@ def layout_hint(typed: str) -> str:
 
 def _is_foreign(letter: str) -> bool:
     """Tell whether a character is a letter or an accent of a script other than Latin."""
-    is_letter = unicodedata.category(letter)[0] in "LM"
+    is_letter = unicodedata.category(letter)[0] in "LM"  # Unicode's letters and marks
     return is_letter and not letter.isascii() and "LATIN" not in unicodedata.name(letter, "")

@@ -53,11 +53,12 @@ def _turn_slide(deck: Deck, step: int) -> None:
     """Move by `step` slides, and show the cluster as it was at that slide. After the last slide, leave."""
     assert deck.slides is not None
     if step > 0:
-        deck.part(TimeTravel).keep_present()  # the next slide may replace the cluster
-    moment = deck.slides.turn(step)
+        # Save the picture for going back, because the next slide may replace the cluster.
+        deck.part(TimeTravel).keep_present()
+    moment = deck.slides.turn(step)  # None if the slide shows the present
     deck.view = replace(deck.view, notice="")
     if (slide := deck.view.slide) and slide.page != "main" and not deck.view.shows(slide.page):
-        deck.turn_to(slide.page)  # the text is about that page
+        deck.turn_to(slide.page)  # the slide's text is about that page
     if deck.slides.is_finished:
         deck.requests.append("leave")
     elif moment is None:
@@ -70,7 +71,7 @@ def go_to_slide(deck: Deck, number: int) -> None:
     """Show a slide of the lesson."""
     assert deck.slides is not None
     deck.slides.go_to(number)
-    _turn_slide(deck, 0)
+    _turn_slide(deck, 0)  # shows the slide without moving on
 
 
 def _list_slides(deck: Deck) -> None:
@@ -127,9 +128,11 @@ KEYS: Final = tuple(
 
 @cache
 def sections_on(page: Page, features: frozenset[str]) -> Mapping[str, tuple[Key, ...]]:
-    """Return the commands of a page by section, each with the keys that no earlier command takes.
+    """Return the commands that a page has, by section of the help. `features` are those of `Deck.features`.
 
-    A key that acts on the cluster keeps its meaning where faults are not allowed.
+    If two commands have the same keyboard key, the earlier section gets it: the tour, then the page, then the common
+    ones. Commands that change the cluster ("act") are always included, so that a read-only dashboard can say why it
+    refuses them.
     """
     found: dict[str, tuple[Key, ...]] = {}
     taken: set[str] = set()

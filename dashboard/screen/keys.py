@@ -87,7 +87,7 @@ class PageSpec:
 
 
 def up_and_down(what: str, move: Callable[[Deck, int], None]) -> tuple[Key, ...]:
-    """Declare the keys that move by one."""
+    """Declare the keys that select the next and the previous item. `what` names the item, such as "node"."""
     return (
         Key("j down", f"next {what}", f"next {what}", lambda deck: move(deck, 1)),
         Key("k up", f"previous {what}", f"previous {what}", lambda deck: move(deck, -1)),
@@ -103,7 +103,7 @@ def paging(move: Callable[[Deck, int], None]) -> tuple[Key, ...]:
 
 
 def scroll(deck: Deck, step: int) -> None:
-    """Ask for other rows of a page. Its scroll view keeps the position within the page."""
+    """Scroll the page by `step` rows. The screen limits the position to the page's length when it paints."""
     deck.view = replace(deck.view, scroll=max(0, deck.view.scroll + step))
 
 

@@ -2,6 +2,9 @@
 
 The person can go to the next step (`n`), pause (`p`), or inject faults by hand, which also pauses the tour.
 Waves of load run beside the tour and after it. Everything else is the headless demo (`cluster.testing.kinds.built_in.demo`).
+
+The tour is the demo's script of faults. Meanwhile the writer puts keys, which are read back at the end for the verdict.
+The waves are an extra load that rises and falls, so that the charts move.
 """
 
 import contextlib
@@ -38,21 +41,26 @@ class LiveTour:
     """
 
     def __init__(self, run_dir: Path, plan: DemoPlan, seconds: float) -> None:
+        """Prepare a tour of `seconds` on the cluster in `run_dir`. `plan` says how much the writer writes."""
         self.report: DemoSummary | None = None
         self.error: CommandError | None = None
         self._run_dir = run_dir
         self._plan = replace(plan, rounds=plan.rounds * STRETCH, seconds=plan.seconds * STRETCH)
         self._seconds = seconds
         self._changed = threading.Condition()
+        """Guards the state that both threads use, and wakes the tour when the user acts."""
         self._stopping = False
         self._skips_wait = False
+        """Whether the user has asked for the next step now."""
         self._paused = False
         self._waiting_s: float | None = None
+        """The seconds until the next step; None outside a countdown."""
         self._announcement = "the cluster is being written to"
         self._verdict: TourStatus | None = None
         self._writer: DemoWriter | None = None
         self._waves: Waves | None = None
         self._result_s = 0.0
+        """How long the previous step's result stays in the caption; 0 before the first step."""
         self._thread = threading.Thread(target=self._work, name="tour", daemon=True)
 
     def start(self) -> None:
@@ -63,7 +71,7 @@ class LiveTour:
 
     @property
     def caption(self) -> str:
-        """The next step, and its reason."""
+        """The line that the dashboard shows: the tour's latest message, after a countdown or a note of the pause."""
         with self._changed:
             if self._paused and self._verdict is None:
                 return f"TOUR PAUSED, p resumes the tour  next: {self._announcement}"
@@ -73,13 +81,13 @@ class LiveTour:
 
     @property
     def verdict(self) -> TourStatus | None:
-        """The answers to the writer so far, and at the end what reading back has found."""
+        """The tour's status: how many puts were acked, refused or unknown so far, and at the end the verdict."""
         if self._verdict is not None or self._writer is None:
             return self._verdict
-        found = self._writer.acknowledged
-        bad = f" {len(found.refused)} refused" if found.refused else ""
-        unknown = f" {len(found.unknown)} unknown" if found.unknown else ""
-        return TourStatus(f"{len(found.digests):,} puts acked{bad}{unknown}", "head")
+        answers = self._writer.acknowledged
+        refused = f" {len(answers.refused)} refused" if answers.refused else ""
+        unknown = f" {len(answers.unknown)} unknown" if answers.unknown else ""
+        return TourStatus(f"{len(answers.digests):,} puts acked{refused}{unknown}", "head")
 
     @property
     def acked(self) -> int:
@@ -118,7 +126,7 @@ class LiveTour:
             self._waves.revive()
 
     def stop(self) -> None:
-        """End the tour now."""
+        """End the tour now, and wait for its thread if that was started."""
         with self._changed:
             self._stopping = True
             self._changed.notify_all()
@@ -154,20 +162,25 @@ class LiveTour:
             run.waves.start()
         for _ in run.play(self._seconds, self._count_down):
             if self._stopping:
-                run.writer.finish(0)
+                run.writer.finish(0)  # without waiting for its last answers
                 return
             time.sleep(POLL_S)
         self._finish(run)
         if has_waves and self.report is not None and self.report.verdict == "pass":
-            run.waves.start()  # after another verdict, the logs are evidence and must stay
+            # Only after a pass: otherwise the logs are evidence, and must stay as they are.
+            run.waves.start()
             while not self._stopping:
+                # The waves pause while the cluster's own load runs, so show them each new status.
                 with contextlib.suppress(CommandError):  # the screen reports a cluster that is gone
                     run.waves.see(run.cluster.last_frame())
                 with self._changed:
                     self._changed.wait_for(lambda: self._stopping, 0.5)
 
     def _count_down(self, words: str, seconds: float) -> None:
-        """Show the last result, announce the next step, and wait until it is due. A pause stops the clock."""
+        """Leave the previous step's result on the screen for a moment, then announce `words` and wait for `seconds`.
+
+        A pause stops the countdown. The key `n` ends either wait early.
+        """
         with self._changed:
             self._skips_wait = False
             self._changed.wait_for(lambda: self._stopping or self._skips_wait, self._result_s)

@@ -1,5 +1,6 @@
 """Seal, split and merge in the palette. They take the arguments of `raftdeck dlog`; the default is the load's log.
 
+The load is the cluster's built-in load generator. A distributed log has partitions, each for a range of keys.
 `deck` is the controller: the state that all pages share.
 """
 
@@ -26,12 +27,13 @@ _PARTITIONS: Final = {"seal": 0, "split": 1, "merge": 2}
 
 
 def run(deck: Deck, verb: str, typed: str = "") -> None:
-    """Carry out a verb of `HELP` with the words that follow it."""
+    """Parse the arguments of seal, split or merge, `[LOG] [PARTITION…]`, and run the verb in a background thread."""
     words = typed.split()
-    count = _PARTITIONS[verb]
-    has_name = bool(words) and (len(words) != count or not words[0].isdecimal())
+    partition_count = _PARTITIONS[verb]
+    # The first word is the log's name, unless the words can be just the partition numbers.
+    has_name = bool(words) and (len(words) != partition_count or not words[0].isdecimal())
     name, numbers = (words[0], words[1:]) if has_name else ("", words)
-    if len(numbers) not in (0, count) or not all(
+    if len(numbers) not in (0, partition_count) or not all(
         number.isdecimal() and len(number) < 10 for number in numbers
     ):
         deck.say(f"write it as: {HELP[verb].partition(': ')[2]}")
@@ -42,8 +44,8 @@ def run(deck: Deck, verb: str, typed: str = "") -> None:
 def _change(verb: str, name: str, numbers: list[int], cluster: LocalCluster) -> str:
     """Seal, split or merge partitions of a log, and record it as an event. Return that event's text.
 
-    Without a name, the default log is used. Without numbers, split takes the widest partition and
-    merge the first two.
+    Without a name, the default log is used. Without partition numbers, split takes the partition with the widest key
+    range, and merge takes the first two.
     """
     with Admin(cluster.endpoints()) as admin:
         log = admin.log(name) if name else _default_log(admin)
@@ -58,6 +60,7 @@ def _change(verb: str, name: str, numbers: list[int], cluster: LocalCluster) -> 
                 key=lambda number: log.partitions[number].high - log.partitions[number].low,
             )
             (old,) = numbers or [widest]
+            # New partitions are appended, so they have the highest numbers.
             count = len(admin.split(log.name, old).partitions)
             text = f"split partition {old} of {log.name} into {count - 2} and {count - 1}"
         else:
@@ -65,6 +68,7 @@ def _change(verb: str, name: str, numbers: list[int], cluster: LocalCluster) -> 
                 raise LogError(f"{log.name} has only one open partition; split it first")
             count = len(admin.merge(log.name, pair[0], pair[1]).partitions)
             text = f"merged partitions {pair[0]} and {pair[1]} of {log.name} into {count - 1}"
+    # The laboratory recognises this step, and ends its measurement of a knob change there.
     with cluster.as_step(LOG_STEP):
         cluster.mark(text)
     return text

@@ -19,7 +19,11 @@ TICK_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """The look. `theme` is dark, light or mono. Tests that control the time set `ticking` to False."""
+    """How an app looks and refreshes. `theme` is dark, light or mono.
+
+    Tests that control the time set `ticking` to False. Pages read the cluster's files from `data_dir`, and screenshots
+    go to `shots_dir`.
+    """
 
     theme: str = "dark"
     ascii_only: bool = False
@@ -46,7 +50,7 @@ class StyledApp[Result](TerminalApp[Result], inherit_bindings=False):
 
     @override
     def get_line_filters(self) -> Sequence[LineFilter]:
-        """Add the filter for ASCII."""
+        """Return Textual's filters for output lines, and ours if the look is ASCII only."""
         return [*super().get_line_filters(), *self._own_filters]
 
 
@@ -57,13 +61,15 @@ class _Ascii(LineFilter):
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
         """Return a line's segments in ASCII, with the same widths."""
         return [
-            segment._replace(text=plain(ascii_row(((segment.text, ""),)))) for segment in segments
+            # `ascii_row` takes a row of (text, style) pairs, so wrap the text in one and unwrap it again.
+            segment._replace(text=plain(ascii_row(((segment.text, ""),))))
+            for segment in segments
         ]
 
 
 def _theme(name: str) -> Theme:
     """Build Textual's theme from our styles, so that its widgets match the pages."""
-    if name == "mono":
+    if name == "mono":  # the terminal's own colours, with cursors in reverse video
         styles = dict.fromkeys(("block-cursor-text-style", "input-cursor-text-style"), "reverse")
         colours = dict.fromkeys(("ansi-background", "ansi-foreground", "dim"), "ansi_default")
         return Theme(
@@ -80,7 +86,7 @@ def _theme(name: str) -> Theme:
         """Return the text colour of one of our styles, or its background with "bgcolor"."""
         return str(getattr(style_of(name, style), attribute).name)
 
-    ground = BACKGROUNDS[name]
+    background = BACKGROUNDS[name]
     variables = {
         "dim": colour("dim"),
         "footer-background": colour("footer", "bgcolor"),
@@ -94,11 +100,11 @@ def _theme(name: str) -> Theme:
     }
     return Theme(
         name,
-        colour("title"),
+        colour("title"),  # the primary colour
         warning=colour("warn"),
         foreground=colour("text"),
-        background=ground,
-        surface=ground,
+        background=background,
+        surface=background,
         panel=colour("footer", "bgcolor"),
         dark=name == "dark",
         variables=variables,

@@ -72,7 +72,7 @@ PaletteScreen CommandList:nocolor > .option-list--option-highlighted { text-styl
 
 
 async def _edit(screen: Screen[None], event: events.Key) -> None:
-    """Apply a key to the screen's input: its character, or its binding."""
+    """Apply a key to the screen's input field: insert its character, or run its binding, such as Backspace."""
     if event.is_printable:
         paste(screen, event.character or "")
     elif (active := screen.active_bindings.get(event.key)) is not None:
@@ -80,23 +80,26 @@ async def _edit(screen: Screen[None], event: events.Key) -> None:
 
 
 def paste(screen: Screen[Any], text: str) -> None:
-    """Insert a text into the screen's input, if it has one. Lines are joined: Textual keeps only the first."""
+    """Insert text into the screen's input field, if it has one, in place of the selection.
+
+    Control characters and line breaks become spaces, because Textual would keep only the first line.
+    """
     text = re.sub(r"[\x00-\x1f\x7f-\x9f]+", " ", text.strip("\r\n"))
-    for line in screen.query(Input):
-        line.replace(text, *line.selection)
+    for field in screen.query(Input):
+        field.replace(text, *field.selection)
 
 
 def clicked(screen: Screen[Any], then: Callable[[], object]) -> None:
-    """Run the effect of a click between two keys, if its screen is still in front.
+    """Queue `then`, the effect of a click, in the app's own queue. Skip it if `screen` is no longer in front.
 
-    A click passes the queues of several widgets, so later keys and clicks can overtake it.
+    A click passes the queues of several widgets, so later keys and clicks can overtake it and change the screen.
     """
     app = screen.app
 
     async def run() -> None:
         if screen.is_active:
             then()
-            await app.run_action("follow")
+            await app.run_action("follow")  # `DeckApp.action_follow` shows what has changed
 
     app.call_later(run)
 
@@ -117,7 +120,7 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
         yield self._input
 
     def on_mount(self) -> None:
-        """Be ready for the keys that are already waiting. Typing replaces the suggestion."""
+        """Focus the input at once, for keys that are already queued. Select its text, so that typing replaces it."""
         self.set_focus(self._input)
         self._input.select_all()
 
@@ -128,7 +131,7 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
         )
 
     def on_click(self, event: events.Click) -> None:
-        """Cancel after a click beside the prompt. The first half of a double click may have opened it."""
+        """Cancel after a single click outside the prompt. A double click may be the one that has opened it."""
         if event.widget is self and event.chain == 1:
             clicked(self, self._cancel)
 
@@ -196,16 +199,18 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
     @override
     def compose(self) -> ComposeResult:
         """Make the frame."""
+        # Called only to set the title and the height before the first layout. The border takes two columns.
         self._rows(Size(self.app.size.width - 2, 0))
         yield self._frame
 
     def _rows(self, size: Size) -> tuple[Row, ...]:
-        """Return the verbs, and adapt the frame's title and height."""
+        """Return the menu's rows, and set the frame's title and height to match."""
         if (menu := self._deck.faults.menu) is None:
             return ()
         if menu.target != self._target:
             self._target = menu.target
             self._frame.border_title = Content(f"Fault on {menu.target}")
+        # The menu gets half of the screen, less the two rows of its border, but at least four rows.
         rows = menu_rows(menu, Size(size.width, max(4, self.app.size.height // 2 - 2)))
         self.canvas.styles.height = len(rows)
         return rows
@@ -218,7 +223,8 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
             clicked(self, partial(self._deck.faults.choose, "escape"))
             return
         key = key_at(rows[y], x) if 0 <= y < len(rows) else ""
-        # The first half of a double click may have opened the menu.
+        # Only a single click runs a verb, because the first half of a double click may have opened the menu.
+        # Turning to the next page of verbs is harmless.
         if key == MORE_KEY or (key and event.chain == 1):
             clicked(self, partial(self._deck.faults.choose, key))
 
@@ -237,7 +243,7 @@ class Commands(Provider):
 
     @override
     async def search(self, query: str) -> Hits:
-        """Yield the matches in our order, which is not fuzzy."""
+        """Yield the palette's rows for a query. All have the score 1, so that they keep our order."""
         if isinstance(screen := self.app.screen, PaletteScreen):
             dim = style_of(self.app.theme, "dim").color
             for entry in palette.entries_for(screen.deck, query):
@@ -248,16 +254,16 @@ class Commands(Provider):
 
 
 class PaletteScreen(CommandPalette):
-    """Textual's palette. Its list lags behind the text, so Enter takes a row only after the user moved to it."""
+    """The command palette. Its list lags behind the typing, so Enter runs the typed text unless a row was chosen."""
 
     def __init__(self, deck: Controller) -> None:
         super().__init__([Commands], placeholder="a command, such as: seek 1:30")
         self.deck = deck
         self._chosen: tuple[str, str] = ("", "")
-        """The text at which the user last moved in the list, and the row that this reached."""
+        """The typed text when the user last moved in the list, and the name of the row that was then highlighted."""
 
     def on_mount(self) -> None:
-        """Be ready for the keys that are already waiting."""
+        """Label the palette, and focus its input at once, for keys that are already queued. Insert any initial text."""
         self.query_one(SearchIcon).icon = ":"
         frame = self.get_child_by_type(Vertical).add_class("dialog")
         frame.border_title = "Commands"
@@ -273,7 +279,7 @@ class PaletteScreen(CommandPalette):
             clicked(self, self._cancel)
 
     def on_option_list_option_selected(self, event: CommandList.OptionSelected) -> None:
-        """Run a clicked row. Only the app closes dialogs."""
+        """Run a clicked row. Skip Textual's handler, which would close the palette: only the app closes dialogs."""
         event.prevent_default()
         if isinstance(event.option, Command):
             clicked(self, event.option.hit.command)
@@ -284,34 +290,39 @@ class PaletteScreen(CommandPalette):
 
     async def take(self, event: events.Key) -> None:
         """Handle a key: cancel, run or complete the command, move in the list, or edit the text."""
-        line = self.query_one(Input)
+        field = self.query_one(Input)
         if event.key in _CANCEL:
             self._cancel()
         elif event.key == "enter":
-            text, row = self._chosen
-            if completed := palette.enter(self.deck, row if text == line.value else line.value):
-                line.value = completed
-                line.action_end()
+            text_when_chosen, chosen_row = self._chosen
+            # `enter` returns a text if it has only completed the command, and not run it.
+            if completed := palette.enter(
+                self.deck, chosen_row if text_when_chosen == field.value else field.value
+            ):
+                field.value = completed
+                field.action_end()
         elif event.key in _LIST_KEYS:
             await self.searched()
             rows = self.query_one(CommandList)
             _LIST_KEYS[event.key](rows)
             if isinstance(option := rows.highlighted_option, Command):
-                self._chosen = line.value, option.hit.text or ""
+                self._chosen = field.value, option.hit.text or ""
         else:
             await _edit(self, event)
-            if line.value != self._chosen[0]:
+            if field.value != self._chosen[0]:  # the text has changed since a row was chosen
                 self._chosen = "", ""
 
     async def searched(self) -> None:
-        """Wait until the last change of the text has bubbled up to the palette, and its search has ended."""
+        """Wait until the list shows the search results for the text that was typed last, for at most `_WAIT_S`."""
         with contextlib.suppress(TimeoutError):  # a widget that closes drops its callbacks
             async with asyncio.timeout(_WAIT_S):
+                # The change of the text bubbles up from the input, so drain each widget's queue in turn. Skip the last
+                # ancestor, the app, which is waiting for this call.
                 for node in self.query_one(Input).ancestors_with_self[:-1]:
                     handled = asyncio.Event()
                     if node.call_later(handled.set):
                         await handled.wait()
-                # `Worker.wait` refuses a search that has not started yet.
+                # Poll, because `Worker.wait` raises for a search that has not started yet.
                 while any(worker.node is self for worker in self.workers):
                     await asyncio.sleep(0.005)
 

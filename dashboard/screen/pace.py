@@ -1,6 +1,7 @@
 """The speed control. A live cluster has three speeds: full, slow motion, and held with single steps.
 
-`deck` is the controller: the state that all pages share.
+`deck` is the controller: the state that all pages share. During a hold, the cluster delivers no message and fires no
+timer. A verb is an action of the fault table; `HOLD` is the one that begins a hold.
 """
 
 from typing import Final
@@ -47,13 +48,16 @@ def faster(deck: Deck) -> None:
 
 
 def step(deck: Deck) -> None:
-    """Hold the cluster. If it is held, deliver its messages, or let its next timer expire."""
+    """Begin a hold. During one, advance by a step: deliver the held messages, or let the next timer expire."""
     if (frame := _present(deck, "s")) is not None:
         _act(deck, "net-step" if frame.held() else HOLD, "s")
 
 
 def _present(deck: Deck, key: str) -> ClusterFrame | None:
-    """Show the present, which the key affects, and return it. None if nothing may be changed."""
+    """Jump to the present, because the pressed `key` changes the live cluster, and return the newest frame.
+
+    On a read-only dashboard, say so and return None.
+    """
     if "act" not in deck.features:
         deck.say(f"{key}: this dashboard is read-only")
         return None

@@ -1,6 +1,6 @@
 """The first screen, with its list of events.
 
-`deck` is the controller: the state that all pages share.
+`deck` is the controller: the state that all pages share. `view.listing` is true while the list of events is open.
 """
 
 from dataclasses import replace

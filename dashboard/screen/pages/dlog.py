@@ -11,7 +11,7 @@ from dashboard.screen.keys import Key, PageSpec, paging, scroll
 
 
 def _has_content(deck: Deck) -> bool:
-    """Tell whether the page deserves a tab: there are logs, a real Kafka, or a missing catalog to report."""
+    """Tell whether the page needs a tab: there are logs, a real Kafka, or a missing catalog of logs to report."""
     if (frame := deck.frame) is None:
         return False
     has_logs = any(report.total for report in dlog.reports(frame).values())

@@ -1,6 +1,8 @@
 """The laboratory: knobs beside the live metrics.
 
 A knob is a setting of the running cluster. `deck` is the controller: the state that all pages share.
+A control is a knob, or the button `POWER`, which cuts the power. A figure is a metric, given by its index in
+`ALL_FIGURES`. A sweep measures the metrics at several values of a knob.
 """
 
 import re
@@ -34,6 +36,7 @@ def _move(deck: Deck, step: int) -> None:
 def _turn(deck: Deck, direction: int) -> None:
     """Turn the selected knob to its previous (-1) or next (1) value."""
     control = selected(deck.frame, deck.view)
+    # If the user's knob is hidden now, `selected` returns another one. Do not turn that in place of a hardware knob.
     wanted = deck.view.lab.control
     if wanted != control and wanted in KNOBS and KNOBS[wanted].part == "hardware":
         deck.say("that knob is gone with its hardware; to get it back, type :hardware")
@@ -55,26 +58,30 @@ def _chart(deck: Deck, figure: int | None) -> None:
 
 
 def _chart_next(deck: Deck) -> None:
-    """Chart the next metric. Under a load of records, the disks (None) follow the last metric."""
+    """Chart the next metric, wrapping around. During a sweep, only the metrics that it measures count.
+
+    While the load writes records to a distributed log, the view of the disks (None) follows the last metric.
+    """
     frame = deck.frame
     view = deck.view
-    changes = changes_of(deck.time.events_around[0])
-    places: tuple[int | None, ...] = listed(frame, changes)
+    changes = changes_of(deck.time.events_around[0])  # the knob changes up to the shown time
+    figures: tuple[int | None, ...] = listed(frame, changes)
     shown: int | None = charted(view.lab.figure, changes)
     if frame and frame.sweep:
-        places = measured_figures(frame.sweep)
+        figures = measured_figures(frame.sweep)
         shown = swept_figure(frame.sweep, view)
     elif frame and frame.knobs and frame.knobs.writes_records:
-        places = (*places, None)
+        figures = (*figures, None)
         shown = view.lab.figure
-    following = (places.index(shown) + 1) % len(places) if shown in places else 0
-    _chart(deck, places[following])
+    next_index = (figures.index(shown) + 1) % len(figures) if shown in figures else 0
+    _chart(deck, figures[next_index])
 
 
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:
     """Handle a click: select, turn or edit a knob, or choose the metric to chart."""
     if (found := control_at(deck.view, panel_size(size, deck.frame), x, y, deck.frame)) is not None:
-        control, direction = found  # 0 is the value, and None the label
+        # `direction` is -1 or 1 on an arrow, 0 on the value, and None on the label.
+        control, direction = found
         _select(deck, control)
         if direction == 0:
             _edit(deck)
@@ -83,15 +90,18 @@ def _click(deck: Deck, x: int, y: int, size: Size) -> None:
     elif deck.frame and deck.frame.sweep:
         _chart_next(deck)
     elif (row := figure_at(size, x, y)) is not None:
-        places = listed(deck.frame, changes_of(deck.time.events_around[0]))
-        _chart(deck, places[row] if row < len(places) else None)
+        # The listed metrics depend on the knob changes up to the shown time.
+        figures = listed(deck.frame, changes_of(deck.time.events_around[0]))
+        _chart(deck, figures[row] if row < len(figures) else None)
 
 
 def typed_key(typed: str) -> Key | None:
-    """Return a command of this page with the arguments that follow it in the palette: "split 0", "sweep nodes=3,5"."""
+    """Return the command for a palette line with arguments, such as "split 0" or "sweep nodes=3,5"; else None."""
     text = " ".join(typed.split())
+    # Also accept the command line's spelling of a sweep.
     verb, _, rest = re.sub(r"^tune --sweep[ =]", "sweep ", text).partition(" ")
     key = next((key for key in _KEYS if key.command == verb.lower()), None)
+    # Text that begins the name of a longer command is not a command with arguments.
     if key is None or not rest or any(other.command.startswith(text.lower()) for other in _KEYS):
         return None
     if key.command in log_verbs.HELP:

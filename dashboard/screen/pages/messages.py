@@ -2,6 +2,10 @@
 
 A held message waits until the user delivers or drops it. A verb is an `Action` of the fault table, such as
 kill or net-isolate. `deck` is the controller: the state that all pages share.
+
+A record describes one message, and is identified by its `sequence`. Its `fate` is its delivery state. Routine records
+of one `family`, such as heartbeats, are folded into one line. The followed write is the user's last write, whose path
+to its commit the page highlights; its carriers are the records on that path. The ring page shows the same messages.
 """
 
 from collections.abc import Sequence
@@ -53,23 +57,29 @@ class Messages:
         self._known_at: tuple[int, int] | None = None
         """Their time and group; None while live."""
         self._shown: tuple[object, Traffic] | None = None
-        """The last `Traffic`, and what it was made from."""
+        """A cache: the inputs of the last `Traffic`, and that `Traffic`."""
         self._carriers: tuple[object, Sequence[MessageRecord]] = (None, ())
+        """The identity of the followed write, and its carriers so far."""
         self._taken_us: int | None = None
+        """The start time of the write that `take_entry` has returned last."""
         self._handled: frozenset[int] = frozenset()
         """Held messages that were delivered or dropped from here, and may not show it yet."""
 
     @property
     def traffic(self) -> Traffic:
-        """What the page shows. Only an open page asks the source, and so makes the nodes record appends."""
+        """The messages to show at the cursor, cached until an input changes; empty on other pages.
+
+        Asking the source for messages makes the nodes record their appends, so only the messages and ring pages do it.
+        """
         frame = self._deck.frame
         view = self._deck.view
         now_ms = self._deck.time.now_ms
         if frame is None or view.page not in ("messages", "ring"):
             return Traffic()
-        present = () if view.mode == "replay" else self._deck.source.messages(group=view.group)
+        # A paused display asks too, which keeps the nodes recording.
+        live_records = () if view.mode == "replay" else self._deck.source.messages(group=view.group)
         if view.mode == "live":
-            self._known = present
+            self._known = live_records
             self._known_at = None
         elif self._known_at != (now_ms, view.group):
             past = as_of(self._deck.time.messages(view.group), now_ms)
@@ -90,12 +100,17 @@ class Messages:
         if self._shown is None or self._shown[0] != inputs:
             self._shown = inputs, self._make_traffic()
         _, traffic = self._shown
-        earlier = self.ring_frame if shows_each_message(frame) else None
-        return traffic._replace(until_ms=earlier.unix_ms if earlier else None)
+        # In slow motion or during a hold, the ring draws the messages as of its delayed frame.
+        delayed_frame = self.ring_frame if shows_each_message(frame) else None
+        return traffic._replace(until_ms=delayed_frame.unix_ms if delayed_frame else None)
 
     @property
     def ring_frame(self) -> ClusterFrame | None:
-        """An earlier frame that the whole screen shows while the ring is open; None for the present one."""
+        """A slightly older frame to show while the live ring page is open; None to show the present one.
+
+        In slow motion or during a hold, the delay lets the records of messages arrive. At full speed, the frame changes
+        only every `LOGS_EVERY_MS` to save CPU, unless a role, a term or a fault has changed.
+        """
         frame = self._deck.frame
         view = self._deck.view
         now_ms = self._deck.time.now_ms
@@ -103,9 +118,9 @@ class Messages:
             return None
         if shows_each_message(frame):
             return self._deck.source.at(now_ms - RECORDS_LATE_MS)
-        steady = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS)
-        is_same = steady is not None and _roles(steady, view.group) == _roles(frame, view.group)
-        return steady if is_same else None
+        sampled = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS)
+        is_same = sampled is not None and _roles(sampled, view.group) == _roles(frame, view.group)
+        return sampled if is_same else None
 
     @property
     def _followed(self) -> Write | None:
@@ -115,7 +130,7 @@ class Messages:
         return self._runner.writer.write
 
     def take_entry(self) -> Write | None:
-        """Return the followed write if its entry is known, but only once."""
+        """Return the followed write once, as soon as its log index is known, so that the WAL page can jump to it."""
         write = self._followed
         if write is None or not write.index or write.began_us == self._taken_us:
             return None
@@ -129,46 +144,54 @@ class Messages:
             self._runner.writer.forget()
 
     def _make_traffic(self) -> Traffic:
-        """Prepare the known records for the page: add the followed write, apply the filter, and group them into lines."""
+        """Prepare the records for the page: add the followed write, apply the filter, and group them into lines."""
         records = self._known
         view = self._deck.view
         frame = self._deck.frame
         assert frame is not None
         marked: frozenset[int] = frozenset()
-        words = ""
+        progress_text = ""
         if (write := self._followed) is not None:
             records = self._with_carriers(records, write)
-            words = progress(records, write, frame)
+            progress_text = progress(records, write, frame)
             records, marked = with_write(records, write, self._deck.time.now_ms)
         if view.page == "ring":
             records = current(records, self._deck.time.now_ms * 1_000)
         records = named(records, frame.names)
         names = names_in(records)
-        known = [*names, *(self._deck.names(node_frame.node) for node_frame in frame.nodes)]
-        found, unmatched = matching(records, view.messages.only, known, view.group)
-        if view.page == "ring":
-            return Traffic(write=words, records=found)
-        if found:
-            found = merged(
-                found,
+        filter_names = [*names, *(self._deck.names(node_frame.node) for node_frame in frame.nodes)]
+        shown, unmatched = matching(records, view.messages.only, filter_names, view.group)
+        if view.page == "ring":  # the ring draws records, and needs no lines
+            return Traffic(write=progress_text, records=shown)
+        if shown:  # mix in the cluster's events between the oldest record and the cursor
+            shown = merged(
+                shown,
                 event_records(self._deck.time.events_around[0], records[0].unix_ms, frame.names),
             )
         held = sum(record.fate == "held" for record in records)
-        lines = lines_of(found, view.messages.opened)
-        return Traffic(lines, names, held, marked, words, unmatched=unmatched, records=found)
+        lines = lines_of(shown, view.messages.opened)
+        return Traffic(
+            lines, names, held, marked, progress_text, unmatched=unmatched, records=shown
+        )
 
     def _with_carriers(self, records: Sequence[MessageRecord], write: Write) -> list[MessageRecord]:
-        """Keep the records that carry the write, because under load the source soon drops them."""
-        entry = write.began_us, write.index, write.term
-        kept = self._carriers[1] if self._carriers[0] == entry else ()
+        """Return `records` plus the write's carriers from earlier calls, and remember the carriers for the next call.
+
+        Under load, the source soon drops these records.
+        """
+        write_id = write.began_us, write.index, write.term
+        kept = self._carriers[1] if self._carriers[0] == write_id else ()
         if self._deck.view.mode != "live":
             return merged(records, as_of(kept, self._deck.time.now_ms))
-        numbers = {record.sequence for record in kept}
-        again = (
-            structs.replace(record, family="") for record in records if record.sequence in numbers
+        kept_sequences = {record.sequence for record in kept}
+        # Prefer the newest version of a kept record, but without its family, so that it is not folded.
+        updated = (
+            structs.replace(record, family="")
+            for record in records
+            if record.sequence in kept_sequences
         )
-        records = merged(records, kept, again)
-        self._carriers = entry, carriers(records, write)
+        records = merged(records, kept, updated)
+        self._carriers = write_id, carriers(records, write)
         return records
 
     # ---- choosing --------------------------------------------------------------------------
@@ -191,7 +214,7 @@ class Messages:
         lines = self.traffic.lines
         chosen = self._deck.view.messages.chosen
         index = None if chosen is None else place_of(lines, chosen)
-        if index is None:
+        if index is None:  # nothing is selected, so start from the newest line
             index = len(lines) - 1 if step > 0 else len(lines) + step
         else:
             index += step
@@ -199,7 +222,7 @@ class Messages:
         self._choose(lines[index].records[-1].sequence if 0 <= index < len(lines) else None)
 
     def back(self) -> None:
-        """Clear the selection, then the write, then the filter, and then leave the page."""
+        """Handle Escape: clear the first of the selection, the followed write and the filter; with none, leave."""
         messages = self._deck.view.messages
         if self.chosen_line() is not None:
             self._choose(None)
@@ -218,6 +241,7 @@ class Messages:
             self._deck.say("select a line first, with ↑ and ↓")
             return
         numbers = frozenset(record.sequence for record in line.records)
+        # On a line with a single message, the key folds all lines again.
         opened = numbers if len(numbers) > 1 else frozenset()
         self._deck.view = replace(self._deck.view, messages=messages._replace(opened=opened))
 
@@ -268,13 +292,13 @@ class Messages:
         ]
 
     def on_chosen(self, name: str, key: str) -> None:
-        """Run a verb on the selected held message, or say what is missing."""
+        """Run the verb `name` on the selected held message, or say why that is impossible. `key` is the pressed key."""
         line = self.chosen_line()
         if self._deck.view.mode != "live":
             self._deck.say("this is the past; G returns to the present")
         elif line is not None and (record := line.records[0]).fate == "held":
             self._act_on_message(name, record, key)
-            if name != "net-copy":
+            if name != "net-copy":  # the message is gone, so select the next held one
                 held = self._held()
                 later = [other for other in held if other.at_us >= record.at_us] or held
                 self._choose(later[0].sequence if later else None)
@@ -292,9 +316,10 @@ class Messages:
     def _act_on_message(self, name: str, record: MessageRecord, key: str) -> None:
         """Deliver, drop or copy one held message. Unless it is copied, it is not offered again."""
         if name != "net-copy":
+            # Forget the handled messages whose records no longer show them as held.
             still_held = {other.sequence for other in self._known if other.fate == "held"}
             self._handled = (self._handled & still_held) | {record.sequence}
-        sender, _, number = record.id.rpartition(".")
+        sender, _, number = record.id.rpartition(".")  # an id is like "n1.17"
         self._run_verb(name, f"{sender} --id {number}", key)
 
     def ask_write(self) -> None:
