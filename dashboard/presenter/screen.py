@@ -62,10 +62,14 @@ class Layout(NamedTuple):
 
 
 def layout(view: View, size: Size) -> Layout:
-    """Divide the height of a screen. On a low screen the page keeps `PAGE_ROWS_MIN`, and the tabs go first."""
+    """Divide the height of a screen among its parts.
+
+    On a low screen, the page keeps `PAGE_ROWS_MIN` rows, and the tabs are the first part to be dropped.
+    """
     has_tabs = (
         view.slide is None and size.width >= TABS_FROM.width and size.height >= TABS_FROM.height
     )
+    # In the order in which the parts get their rows.
     wanted = {
         "footer": 1,
         "timeline": int(view.mode != "live"),
@@ -99,9 +103,10 @@ def page_rows(picture: Picture, view: View, size: Size, page_inputs: PageInputs)
 def compose(
     picture: Picture, view: View, size: Size, page_inputs: PageInputs, heights: Layout | None = None
 ) -> tuple[Row, ...]:
-    """Return the whole screen. The rows of the tabs and the footer are blank."""
+    """Return the rows of the whole screen. Those of the tabs and the footer are blank, because Textual draws them."""
     heights = heights or layout(view, size)
     width = size.width
+    # In the order of the fields of `Layout`.
     sections: Sequence[Sequence[Row]] = (
         [header_row(picture, view, width)],
         [],

@@ -38,16 +38,16 @@ def printable(text: str) -> str:
 
 
 def _in_cells(text: str) -> str:
-    """Return a printable text with one character for each cell."""
+    """Return a printable text whose length is its width: each wide character is followed by `_RIGHT_HALF`."""
     return _OF_UNSURE_WIDTH.sub(_cells_of_character, text)
 
 
 def _cells_of_character(found: re.Match[str]) -> str:
-    """Return a matched character with one character per cell, or "?" if it has no cell of its own."""
+    """Return a matched character, padded with `_RIGHT_HALF` to its width; "?" if it has no cell of its own."""
     character = found[0]
     size = get_character_cell_size(character)
     is_mark = unicodedata.category(character).startswith("M")
-    is_reordered = unicodedata.bidirectional(character) in ("R", "AL", "AN")
+    is_reordered = unicodedata.bidirectional(character) in ("R", "AL", "AN")  # right-to-left
     if not size or not character.isprintable() or is_mark or is_reordered:
         return "?"
     return character.ljust(size, _RIGHT_HALF)
@@ -118,31 +118,31 @@ def cut(row: Sequence[Span], start: int, end: int) -> Row:
 
 
 def fit(row: Sequence[Span], width: int, style: str = "text") -> Row:
-    """Cut or fill a row to a width."""
+    """Return a row of exactly `width` cells: cut with an ellipsis, or filled with spaces in `style`."""
     found: list[Span] = []
-    left = width
-    for text, name in row:
+    remaining = width
+    for text, span_style in row:
         if not text:
             continue
         size = cells(text)
-        if size > left:
-            found.append((clip(text, left), name))
-            left = 0
+        if size > remaining:
+            found.append((clip(text, remaining), span_style))
+            remaining = 0
             break
-        found.append((text, name))
-        left -= size
-    if left:
-        found.append((" " * left, style))
+        found.append((text, span_style))
+        remaining -= size
+    if remaining:
+        found.append((" " * remaining, style))
     return tuple(found)
 
 
 def highlighted(row: Row, *, when: bool = True) -> Row:
-    """Return a row as the selected one of a list."""
+    """Return a row in the style of a selected list item; unchanged if `when` is false."""
     return tuple((text, f"{style} selected") for text, style in row) if when else row
 
 
 def first_shown(chosen: int, count: int, room: int) -> int:
-    """Return the first visible row out of `count`, so that the selected one is visible."""
+    """Return the first of `count` rows to show in `room` rows, so that the row `chosen` is near the middle."""
     return max(0, min(chosen - room // 2, count - room))
 
 
@@ -172,6 +172,7 @@ def wrapped(row: Sequence[Span], width: int, indent: int = 0) -> list[Row]:
         width = max(len(margin) + 1, width - 1)
     rows: list[Row] = []
     end = 0
+    # Wrap the plain text, and then cut the same cells out of `row`, so that the styles are kept.
     for line in textwrap.wrap(text, width, subsequent_indent=margin, break_on_hyphens=False):
         words = line.removeprefix(margin) if rows else line
         start = text.index(words, end)
@@ -214,9 +215,9 @@ def decimal(value: float | None, digits: int = 1) -> str:
 
 
 def scaled(value: float | None, width: int) -> str:
-    """Format a number so that it fits: with separators, then k, M, G.
+    """Format a number in at most `width` characters: whole with separators, or else with k, M, G or T.
 
-    It is never cut, and never rounded to 0.
+    Digits are never cut off. If no form fits, the result is all "#". None gives a dash.
     """
     if value is None:
         return UNKNOWN
@@ -237,6 +238,8 @@ def _in_thousands(value: float) -> tuple[str, str]:
     while value >= 999.5 and prefix < len(_PREFIXES) - 1:
         value = value / 1000
         prefix = prefix + 1
+    # One decimal for a single digit, as in 1.2k or 0.5, but not for a plain 0 or 7. A value above 0 shows as at least
+    # 0.1. The limits 999.5 and 9.95 are where rounding would add a digit.
     has_decimal = value < 9.95 and (prefix or 0 < value < 1)
     return f"{max(value, 0.1):.1f}" if has_decimal else f"{value:.0f}", _PREFIXES[prefix]
 

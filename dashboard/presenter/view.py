@@ -71,7 +71,7 @@ class Scrolled(tuple[Row, ...]):
     """How many rows of the list do not fit."""
 
     def __new__(cls, rows: Sequence[Row], hidden: int) -> Scrolled:
-        """Take the visible rows."""
+        """Store the visible rows, and the number of rows that do not fit."""
         self = super().__new__(cls, rows)
         self.hidden = max(0, hidden)
         return self
@@ -233,7 +233,7 @@ class View:
     """The help lists only the lines with these words."""
 
     def __post_init__(self) -> None:
-        """Choose the first page, and turn the name of a pane into its page."""
+        """Resolve `page`: choose the default page, and turn the name of a pane into the page "node" with that tab."""
         if self.page == _FIRST_PAGE:
             object.__setattr__(self, "page", "ring" if self.large else "main")
         elif self.page in PANES:
@@ -246,20 +246,21 @@ class View:
         return TABS[self.tab % len(TABS)]
 
     def shows(self, page: Page) -> bool:
-        """Tell whether a page is open. The three names of a node's page mean one pane each."""
+        """Tell whether a page is open. "node", "link" and "overview" each mean one pane of a node's page."""
         if page == "node" or page in PANES:
             return self.page == "node" and self.pane == PANES.get(page, TABS[0])
         return self.page == page
 
     def turned_to(self, page: Page) -> View:
-        """Open a page from its top."""
-        tab = 0 if page == "node" else self.tab
+        """Return this view with `page` open, scrolled to its top, and without a search in the WAL."""
+        tab = 0 if page == "node" else self.tab  # "node" means the first pane
         return replace(self, page=page, tab=tab, scroll=0, sought=None)
 
     def with_slide(self, slide: Slide) -> View:
-        """Return this view with a slide. The page changes only if this slide asks for another one than the previous slide.
+        """Return this view with a lesson's next slide.
 
-        So a page that the user has opened stays open while the slides ask for the same.
+        The page and the large view change only if this slide asks for something else than the previous slide did. So
+        the user's own choice stays while the slides ask for the same.
         """
         was_large = self.slide is not None and self.slide.large
         large = self.large if slide.large == was_large else slide.large
@@ -286,7 +287,7 @@ class View:
 
     @property
     def listing(self) -> bool:
-        """Whether keys select events."""
+        """Whether the list of events is open, so that the keyboard moves its selection."""
         return self.page == "main" and self.chosen is not None
 
 
@@ -313,7 +314,7 @@ class Tally(NamedTuple):
 
 
 def tally(frame: ClusterFrame) -> Tally:
-    """Count the nodes by state. Silent ones run, but have not answered lately."""
+    """Count the nodes by state. A running node is starting until it answers, and silent if it stops answering."""
     states = [node_frame.process.state for node_frame in frame.nodes]
     running = states.count(ProcessState.RUNNING)
     fresh = sum(node_frame.fresh for node_frame in frame.nodes)

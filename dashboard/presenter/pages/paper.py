@@ -1,4 +1,7 @@
-"""The page of `bench smr-vs-wal --dash`: the curves of the three systems, laid over each other."""
+"""The page of `bench smr-vs-wal --dash`: the curves of the three systems, laid over each other.
+
+The curves that the paper claims are drawn beside the measured ones. A `Point` is one measurement.
+"""
 
 import statistics
 from collections.abc import Sequence
@@ -19,7 +22,11 @@ AXIS_CELLS: Final = 6
 
 
 def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> tuple[Row, ...]:
-    """Draw the results so far for the entry size of `CASES[place]`: two charts, a table, and the keys."""
+    """Draw the results so far for the entry size of `CASES[place]`: two charts, a table, and the keys.
+
+    The left chart has the median rate for each number of nodes. The right chart has each round of the number of nodes
+    that was measured last.
+    """
     value_bytes = CASES[place].value_bytes
     rates_by_system: dict[str, dict[int, list[float]]] = {name: {} for name in SYSTEMS.values()}
     nodes = 0
@@ -40,6 +47,7 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
     by_round = Chart(round_title, rounds)
     table = _table(by_nodes)
     left = size.width * 3 // 5
+    # The title and the keys take one row each.
     height = size.height - len(table) - 2
     charts = _drawn(by_nodes, Size(left, height)), _drawn(by_round, Size(size.width - left, height))
     title = f" SMR vs WAL, entries of {size_text(value_bytes)} "
@@ -69,10 +77,12 @@ def _table(chart: Chart) -> list[Row]:
 
 
 def _drawn(chart: Chart, size: Size) -> tuple[Row, ...]:
-    """Draw a chart in a frame; nothing if there is too little room."""
+    """Draw a chart in a box, with a letter for each value and dots between the values; no rows if it does not fit."""
+    # The plot is what the labels of the two axes leave.
     width, height = size.inner_width - AXIS_CELLS, size.inner_height - 1
     if width < 2 * len(MARKS) or height < 2:
         return ()
+    # `chart.places` are the x values. The right margin is for letters that must stand side by side.
     step = (width - len(MARKS)) / max(1, len(chart.places))
     columns = {place: int((index + 0.5) * step) for index, place in enumerate(chart.places)}
     lines: dict[tuple[int, int], Span] = {}
@@ -85,24 +95,24 @@ def _drawn(chart: Chart, size: Size) -> tuple[Row, ...]:
             for x in range(x0, x1):
                 lines.setdefault((x, round(y0 + (y1 - y0) * (x - x0) / (x1 - x0))), ("·", style))
         for x, y in cells:  # letters at the same place stand side by side
-            free = next(
+            free_x = next(
                 (column for column in range(x, width) if (column, round(y)) not in letters), x
             )
-            letters[free, round(y)] = letter, f"strong {style}"
+            letters[free_x, round(y)] = letter, f"strong {style}"
     drawn = lines | letters
-    marks = {
+    y_labels = {
         round(chart.share(10**exponent) * (height - 1)): decade_text(exponent)
         for exponent in chart.decades
     }
     rows: list[Row] = [
         (
-            (f"{marks.get(y, ''):>5}┤", "dim"),
+            (f"{y_labels.get(y, ''):>5}┤", "dim"),
             *(drawn.get((x, y), (" ", "text")) for x in range(width)),
         )
         for y in reversed(range(height))
     ]
-    axis = ""
+    x_labels = ""
     for place, x in columns.items():
-        if len(axis) < AXIS_CELLS + x:
-            axis = axis.ljust(AXIS_CELLS + x) + str(place)
-    return box([(chart.title, "title")], [*rows, ((axis, "dim"),)], size.width, size.height)
+        if len(x_labels) < AXIS_CELLS + x:  # skip a label that would touch the previous one
+            x_labels = x_labels.ljust(AXIS_CELLS + x) + str(place)
+    return box([(chart.title, "title")], [*rows, ((x_labels, "dim"),)], size.width, size.height)

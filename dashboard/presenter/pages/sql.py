@@ -37,7 +37,7 @@ def _is_number(value: object) -> bool:
 
 
 def cell(value: object) -> str:
-    """Return a value as one line. Numbers and times keep all their digits, and times are UTC."""
+    """Format a value of a result as one line of text. Numbers and times keep all their digits, and times are UTC."""
     if value is None:
         return UNKNOWN
     if isinstance(value, float):
@@ -49,13 +49,18 @@ def cell(value: object) -> str:
 
 
 def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_MAX) -> list[str]:
-    """Return a table with a header. Longer cells than `cell_max` are cut."""
-    padded = []
+    """Return a result as lines of text, the header first. Values wider than `cell_max` are cut; None cuts nothing.
+
+    A column that contains a number is aligned to the right.
+    """
+    padded_columns = []
     for index, name in enumerate(columns):
         values = [row[index] for row in rows]
         texts = [clip(cell(value), cell_max) if cell_max else cell(value) for value in values]
-        padded.append(_equally_wide([cell(name), *texts], right=any(map(_is_number, values))))
-    return ["  ".join(line).rstrip() for line in zip(*padded, strict=True)] or [""]
+        padded_columns.append(
+            _equally_wide([cell(name), *texts], right=any(map(_is_number, values)))
+        )
+    return ["  ".join(line).rstrip() for line in zip(*padded_columns, strict=True)] or [""]
 
 
 def _equally_wide(texts: Sequence[str], *, right: bool = False) -> list[str]:
@@ -66,15 +71,19 @@ def _equally_wide(texts: Sequence[str], *, right: bool = False) -> list[str]:
 
 
 def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
-    """Return the table, with a bar for the last column. Without numbers above 0 there are no bars."""
+    """Return a result as lines of text, with a bar after each row whose last value is a number above 0.
+
+    The largest value fills the rest of `width`.
+    """
     has_bars = any(_is_number(row[-1]) for row in rows)
+    # With bars, cut long values early to leave room for them.
     lines = table_lines(columns, rows, 30 if has_bars else width)
     values = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
     values = [value if math.isfinite(value) else 0.0 for value in values]
     padded = _equally_wide(lines)
     room = max(10, width - cells(padded[0]) - 2)
     most = max(values, default=0.0)
-    for line, value in enumerate(values, 1):
+    for line, value in enumerate(values, 1):  # line 0 is the header
         if value > 0:
             whole, rest = divmod(round(8 * room * value / most), 8)
             lines[line] = f"{padded[line]}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
@@ -82,10 +91,10 @@ def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
 
 
 def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
-    """Return a box of exactly `size`: the query, and its newest result."""
+    """Return the SQL page in exactly `size`: the query, and below it the newest result or why there is none."""
     inner = max(3, size.inner_width)
     rows = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, indent=1)]
-    words = ""
+    summary = ""
     hidden = 0
     rows.append((("─" * inner, "frame"),))
     if view.mode == "replay":
@@ -95,6 +104,7 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     elif answer is None or answer.query != view.query:
         rows += paragraph("running …", inner)
     elif view.query == FIRST_QUERY and answer.logs is not None:
+        # The default query failed because the cluster has no telemetry log.
         text = "Each distributed log is a table. This query needs the log of metrics:"
         rows += advice(text, inner, *_TELEMETRY)
         logs = f"The logs of this cluster: {answer.logs or 'none'}"
@@ -106,6 +116,7 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
             rows += paragraph(cell(f"warning: {text}"), inner, "warn")
         if (unshown := len(answer.warnings) - _WARNINGS_MAX) > 0:
             rows += paragraph(f"further warnings: {unshown}; raftdeck sql shows all", inner, "warn")
+        # The box's two edges and the table's header take three rows.
         room = max(1, size.height - len(rows) - 3)
         hidden = len(answer.rows) - room
         first = max(0, min(view.scroll, hidden))
@@ -114,8 +125,8 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
         if not answer.rows:
             rows += advice("No row matches; enter changes the query.", inner)
         noun = "row" if len(answer.rows) == 1 else "rows"
-        words = f"  {len(answer.rows):,} {noun} in {1e3 * answer.seconds:,.0f} ms"
-    title = [("SQL", "title"), (words, "dim")]
+        summary = f"  {len(answer.rows):,} {noun} in {1e3 * answer.seconds:,.0f} ms"
+    title = [("SQL", "title"), (summary, "dim")]
     return Scrolled(box(title, rows, *size, "enter: change the query"), hidden)
 
 

@@ -4,7 +4,8 @@ It is one moment: the frames and the status are those of one `WalSight`. Data be
 lost in a power cut.
 
 A sight is the result of reading a frame or a segment. Here, a frame is a record of the WAL file, except in
-`picture.frame`, which is the cluster's status.
+`picture.frame`, which is the cluster's status. The tail is whatever follows the last valid frame. The sought frame
+holds the entry that the user has searched for. A position is `segment << 32 | offset`.
 """
 
 import math
@@ -93,7 +94,10 @@ class WalSight:
 def microscope_page(
     picture: Picture, view: View, size: Size, sight: WalSight | None
 ) -> tuple[Row, ...]:
-    """Return the page in exactly `size`: frames above, the selected one in hex below."""
+    """Return the WAL page in exactly `size`: a list of frames above, and the selected one in hex below.
+
+    If there are no frames to read, the page says why.
+    """
     title: list[Span] = [(f"WAL microscope {picture.names(view.selected)}", "title")]
     if view.mode == "replay":
         words = "A recording has no segment files. This page needs a running cluster:"
@@ -126,13 +130,17 @@ def microscope_page(
     inner = size.inner_width
     chosen = sight.chosen(view.scroll)
     rows = [*_batching_rows(picture, view, inner), *_summary(sight, inner)]
+    # The list gets about two thirds of the remaining height, and the hex dump the rest.
     rows += _frame_list(sight, chosen, Size(inner, max(4, (size.height - 7) * 2 // 3)))
     rows += _bytes(sight, chosen, Size(inner, size.inner_height - len(rows)))
     return box(title, rows, size.width, size.height, _place(sight, picture, view, chosen))
 
 
 def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
-    """Return the note on the box's edge: whether the list follows the log, or what became of the search."""
+    """Return the note on the box's edge: whether the list follows the end of the log, or the result of the search.
+
+    "G follows" tells the user that the key G returns to the end of the log.
+    """
     if (sought := view.sought) is None:
         back = len(sight.frames) - 1 - chosen
         return f"{back} back, G follows" if back > 0 else "follows"
@@ -141,6 +149,7 @@ def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
         return f"searching for {what}"
     if sight.found is not None:
         return f"{what}, G follows"
+    # The search found nothing. The node's status may tell why.
     nodes = picture.frame.nodes if picture.frame else ()
     state = next(
         (
@@ -150,7 +159,7 @@ def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
         ),
         None,
     )
-    if state is not None and 0 < sought.index <= state.start:
+    if state is not None and 0 < sought.index <= state.start:  # the entry was compacted
         return f"{what} is only in the snapshot"
     is_buffered = sight.reported is not None and sight.reported.unsynced_bytes > 0
     if state is not None and is_buffered and 0 < sought.index <= state.last:
@@ -159,7 +168,10 @@ def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
 
 
 def _bytes(sight: WalSight, chosen: int, size: Size) -> list[Row]:
-    """Return the chosen frame in hex, below a line that names it. At the end of the list, a bad tail comes first."""
+    """Return the selected frame in hex, below a line that names it.
+
+    If the tail is damaged, the last frame is selected and no search has found a frame, show the tail instead.
+    """
     below = Size(size.width, size.height - 1)
     if sight.tail.is_bad and sight.found is None and chosen >= len(sight.frames) - 1:
         rule = _rule("the invalid bytes ", "bad", size.width)
@@ -182,11 +194,11 @@ def _rule(words: str, style: str, inner: int) -> Row:
 
 
 def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
-    """Return the factors of the node's entries per fsync, with their names below."""
+    """Return two rows that show the node's entries per fsync as a product of three factors: numbers, then names."""
     if picture.frame is None or not picture.frame.kind.runs_raft:
         return []
-    found = batching_of(picture.frame, view.selected)
-    values = [*found, math.prod(found)] if found else []
+    factors = batching_of(picture.frame, view.selected)
+    values = [*factors, math.prod(factors)] if factors else []
     texts = [f"{value:,.1f}" if value >= 10 else f"{value:#.3g}" for value in values] or [
         UNKNOWN
     ] * len(_FACTORS)
@@ -202,9 +214,11 @@ def _durability(wal: WalSnapshot) -> Span:
     head = wal.head_position
     durable = wal.durable_position
     if head > durable:
-        is_counted = number_of_position(head) == number_of_position(durable)
-        amount = f"{head - durable:,} bytes" if is_counted else "the end is"
+        # The difference of two positions is a byte count only within one segment.
+        is_same_segment = number_of_position(head) == number_of_position(durable)
+        amount = f"{head - durable:,} bytes" if is_same_segment else "the end is"
         return f"{amount} not yet durable", "text"
+    # In power-loss mode, a power cut may still lose bytes that the log counts as durable.
     if wal.unsynced_bytes:
         return f"synced, but {wal.unsynced_bytes:,} bytes at risk", "warn"
     return "all durable", "text"
@@ -237,11 +251,13 @@ def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
     durable = sight.reported.durable_position if sight.reported else 0
     rows: list[Row] = []
     cursor = 0
+    # A frame may take several rows. Draw more than enough frames on both sides, and then cut.
     for index in range(max(0, chosen - room), min(len(sight.frames), chosen + room)):
         cursor = len(rows) if index == chosen else cursor
         rows += _frame_rows(
             sight.frames[index].decoded, durable, size.width, chosen=index == chosen
         )
+    # Keep the selected frame a third of the way down, as far as the ends of the list allow.
     first = max(0, min(cursor - (room - 1) // 3, len(rows) - room))
     rows = rows[first : first + room]
     if sight.tail.is_bad:
@@ -254,6 +270,7 @@ def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
 def _frame_rows(frame: Decoded, durable: int, width: int, *, chosen: bool) -> list[Row]:
     """Return the rows of one frame. The first has the cursor, and a warning if the frame is not durable."""
     style = "bad" if frame.sight.damage else _FATE_STYLES.get(frame.fate or Fate.UNKNOWN, "text")
+    # `durable` is the position up to which the log is durable; 0 if the node does not report it.
     mark = " NOT DURABLE" if 0 < durable <= frame.sight.position else ""
     rows: list[Row] = []
     for line in table_lines(frame, width):
@@ -284,7 +301,7 @@ def _hex(position: int, content: bytes, size: Size) -> list[Row]:
 
 
 def _part_style(offset: int) -> str:
-    """Return the style of a byte of a frame, so that the two parts of the head and the body differ."""
+    """Return the colour of a frame's byte at `offset`. The envelope, the rest of the head and the body differ."""
     if offset < _ENVELOPE_BYTES:
         return "term1"
     if offset < _HEAD_BYTES:

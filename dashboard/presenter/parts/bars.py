@@ -27,15 +27,15 @@ def nice_ceiling(value: float) -> float:
 def median_ceiling(moments: Iterable[Iterable[float]]) -> float:
     """Return a round maximum for a chart, from the values of all nodes at each moment.
 
-    It covers each moment's median, because a node that catches up would dwarf the others. NaN is
-    ignored.
+    It covers each moment's median and not its maximum, because a node that catches up would dwarf the others.
     """
+    # The comparison drops NaN, which stands for an unknown value.
     ordered = (sorted(value for value in values if value >= 0) for values in moments)
     return nice_ceiling(max((known[len(known) // 2] for known in ordered if known), default=0))
 
 
 def sparkline(values: list[float | None], ceiling: float, cells: int) -> str:
-    """Draw values on a fixed scale. Unknown is blank, and 0 is the lowest bar."""
+    """Draw the last `cells` values as one-row bars from 0 to `ceiling`. None is blank, and 0 is the lowest bar."""
     signs = []
     for value in values[-cells:]:
         if value is None:
@@ -54,6 +54,7 @@ def column(value: float | None, top: float, bars: int, line: int) -> str:
     """
     if value is None:
         return " "
+    # The bar's height in eighths of a line, minus the lines below this one.
     eighths = round(value / top * bars * 8) - (line - 1) * 8
     if eighths <= 0:
         return "▁" if line == 1 else " "
@@ -70,13 +71,16 @@ def bar(share: float, room: int) -> str:
 
 
 def meter(share: float, room: int, style: str) -> list[Span]:
-    """Return a thin bar on its track. Unlike `bar`, it does not touch the one in the next row."""
+    """Return a thin horizontal bar that fills `share` of `room` cells, with a dim line for the rest.
+
+    Unlike `bar`, it does not touch the one in the next row. Any share above 0 fills at least one cell.
+    """
     filled = min(room, max(1 if share > 0 else 0, round(share * room)))
     return [("━" * filled, style), ("─" * (room - filled), "frame")]
 
 
 def merged(cells: Iterable[Span]) -> list[Span]:
-    """Join neighbours of the same style."""
+    """Join adjacent spans of the same style into one span."""
     runs = groupby(cells, itemgetter(1))
     return [("".join([text for text, _ in run]), style) for style, run in runs]
 

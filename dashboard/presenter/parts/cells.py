@@ -5,6 +5,9 @@ for a rate. Old values, such as the last ones of a dead node, are dim.
 
 Most functions return a span: (text, style name). A `Standing` is a node's role, or the state that replaces
 it, such as KILLED.
+
+A node is `fresh` if it runs and has answered lately. Its status is late if it is older than those of the other
+nodes, so that their indexes cannot be compared. A watched node is one whose file writes raftdeck observes.
 """
 
 import math
@@ -52,7 +55,7 @@ class NodeContext(NamedTuple):
     """One node at the shown moment, with everything that its cells need.
 
     `state` is its last known state in the shown group, `committed` the group's commit index, and `late_ms`
-    how late its status is.
+    how late its status is. `lag` is how far its commit index is behind in time, and `note` the remark on its role.
     """
 
     picture: Picture
@@ -101,7 +104,7 @@ class NodeContext(NamedTuple):
         return self.node_frame.disk if self.node_frame.fresh else None
 
     def figure(self, name: str) -> int | None:
-        """Return a number of `state`, if the node has reported it."""
+        """Return a number from the node's state in the shown group, such as "term"; None if it is not reported."""
         return self.node_frame.figure(name, self.view.group)
 
     @property
@@ -116,11 +119,12 @@ class NodeContext(NamedTuple):
 
     @property
     def lags(self) -> bool:
-        """Whether the node has lacked committed entries for longer than replication takes."""
+        """Whether the node is really behind: it has a `lag_text`, or has lacked committed entries for too long."""
         if self.lag_text:
             return True
         if self.state is None or self.lag is None or self.state.last >= self.committed:
             return False
+        # A late status, or slow emulated links and disks, make a healthy node seem behind.
         limit_ms = LAGGING_MS + self.late_ms
         if self.frame.emulation and (leader := self.frame.leader(self.view.group)):
             limit_ms += answer_ms(self.frame, leader, self.node_frame.node)
@@ -128,26 +132,26 @@ class NodeContext(NamedTuple):
 
 
 def node_contexts(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, NodeContext]:
-    """Gather what the cells of each node need."""
+    """Return the `NodeContext` of every node in a frame, by the node's number."""
     standing = standings(frame, view.group)
-    found = {}
-    noted = columns.role_notes(frame, view.group, standing)
+    contexts = {}
+    role_notes = columns.role_notes(frame, view.group, standing)
+    # Each part of a system with several parts has its own commit index.
     commits: dict[int, int] = {}
     for part_frame in frame.by_part():
         part_commit = commit_index(part_frame, view.group) or 0
         commits |= {node_frame.node: part_commit for node_frame in part_frame.nodes}
     late = frame.late(view.group)
-    charted = {
-        node_frame.node for node_frame in frame.serving().nodes
-    }  # the history has only their commits
+    # A lag in time comes from the history, which has only the commits of the part that serves clients.
+    in_history = {node_frame.node for node_frame in frame.serving().nodes}
     for node_frame in frame.nodes:
         state = columns.proven_state(frame, node_frame, view.group)
         lag = None
-        if node_frame.node in charted and node_frame.node not in late:
+        if node_frame.node in in_history and node_frame.node not in late:
             index = node_frame.figure("commit", view.group)
             if index is not None:
                 lag = picture.history.lag(index, view.group, picture.now_ms)
-        found[node_frame.node] = NodeContext(
+        contexts[node_frame.node] = NodeContext(
             picture=picture,
             frame=frame,
             view=view,
@@ -157,9 +161,9 @@ def node_contexts(picture: Picture, frame: ClusterFrame, view: View) -> dict[int
             committed=commits[node_frame.node],
             late_ms=frame.late_ms(node_frame),
             lag=lag,
-            note=noted[node_frame.node],
+            note=role_notes[node_frame.node],
         )
-    return found
+    return contexts
 
 
 def is_slow(frame: ClusterFrame) -> bool:
@@ -209,12 +213,16 @@ def role(context: NodeContext) -> Span:
 
 
 def note(context: NodeContext) -> str:
-    """What stands beside the role, such as "deposed"; empty if the role says all."""
+    """Return the remark beside the role, such as "deposed" or "catching up"; empty if the role says all.
+
+    "catching up" replaces only a remark that says no more than that the follower is behind.
+    """
     if context.standing.role != "follower":
         return context.note
     catch_up = context.node_frame.returning
     if catch_up and catch_up.phase != WAITING:
         return "catching up" if context.note in ("", "behind", "snapshot") else context.note
+    # Even without a reported catch-up, a follower that lags but writes its log is catching up.
     is_writing = context.rates is not None and context.rates.wal_bytes_per_s > 0
     if context.note in ("", "behind") and context.lags and is_writing and not context.lag_text:
         return "catching up"
@@ -222,7 +230,7 @@ def note(context: NodeContext) -> str:
 
 
 def noted_role(context: NodeContext) -> Span:
-    """The role and its note."""
+    """The role and its note. For a follower that needs time to catch up, `lag_text` replaces both."""
     words, style = role(context)
     if context.lag_text and context.standing.role == "follower":
         return context.lag_text, style
@@ -277,9 +285,13 @@ def behind(context: NodeContext) -> Span:
 
 
 def behind_time(context: NodeContext) -> Span:
-    """How long ago the leader committed this node's next entry: at most, or with > at least."""
+    """How far the node is behind in time: how long ago the leader committed the first entry that the node lacks.
+
+    The value is an upper bound, or with ">" a lower bound. A node with a `lag_text` shows instead the time that it
+    needs to catch up.
+    """
     if context.lag_text and (work_lag := context.frame.lag(context.node, context.view.group)):
-        # It may know the commit index, and yet need long to store or apply it.
+        # The node may know the commit index, and yet need long to store or apply the entries.
         return f"{work_lag.ms // 1000}s", "warn"
     if (
         context.state is None
@@ -302,7 +314,7 @@ def behind_time(context: NodeContext) -> Span:
 
 
 def traffic(context: NodeContext) -> Span:
-    """Bytes per second from and to peers and clients."""
+    """Bytes per second as "received/sent", for peers and clients together. Unknown for a real server."""
     rates = context.rates
     if rates is None or context.node_frame.server:
         return UNKNOWN, "dim"
@@ -311,7 +323,7 @@ def traffic(context: NodeContext) -> Span:
 
 
 def replies(context: NodeContext) -> Span:
-    """Replies to clients per second, without errors."""
+    """Replies to clients per second, not counting errors. Unknown for a real server."""
     rate = context.rates.acks_per_s if context.rates and not context.node_frame.server else None
     return scaled(rate, width=9), "text"
 
@@ -339,18 +351,20 @@ def per_fsync(context: NodeContext) -> Span:
     ):
         value = last.entries_per_fsync(context.node)
         style = "dim"
+    # From 100 on, after rounding, the decimal is dropped.
     return (
         decimal(value, digits=1) if value is None or value < 99.95 else scaled(value, width=6)
     ), style
 
 
 def latencies(context: NodeContext) -> Span:
-    """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
+    """The fsync latency over two seconds, as "median/99th percentile" in ms; dim after a second without an fsync."""
     if not context.node_frame.fresh or (times_ns := context.node_frame.fsync_times_ns) is None:
         return UNKNOWN, "dim"
     p50, p99 = (ns / 1e6 for ns in times_ns)
-    is_slow_by_design = context.frame.emulation and context.frame.hardware.disk(context.node)
-    style = "warn" if p99 > P99_WARN_MS and not is_slow_by_design else "text"
+    # An emulated disk is slow on purpose, so it gets no warning.
+    has_emulated_disk = context.frame.emulation and context.frame.hardware.disk(context.node)
+    style = "warn" if p99 > P99_WARN_MS and not has_emulated_disk else "text"
     style = style if context.syncs else "dim"
     return f"{short_number(p50)}/{short_number(p99)}", style
 
@@ -373,6 +387,7 @@ def unsynced(context: NodeContext) -> Span:
     """The bytes that a power cut would take from a watched node now."""
     if context.disk is None:
         return UNKNOWN, "dim"
+    # `doubt` is a reason why a power cut, and so this count, cannot be trusted.
     if context.disk.doubt:
         return "unsure", "warn"
     return byte_size(context.disk.unsynced_bytes), "text"
@@ -389,7 +404,10 @@ def rss(context: NodeContext) -> Span:
 
 
 def timer(context: NodeContext) -> Span:
-    """The time left on the election timer, as a bar. A leader shows "beats", and a quiescent node "quiet"."""
+    """The time left on the election timer, as a bar, with the seconds if the cluster is slow enough to read them.
+
+    A leader shows "beats", because it sends heartbeats instead, and a quiescent node shows "quiet".
+    """
     state = context.state
     share = context.node_frame.timer_share(context.view.group)
     if state is None or not context.node_frame.fresh:

@@ -1,6 +1,8 @@
 """The event list: what happened, who caused it, and what followed.
 
 A pane has room for a few events. It takes the last failover first (`_failover`), and then the newest others.
+
+An event's `step` is the step of a scenario that caused it, and its `effect` is a measured result.
 """
 
 import re
@@ -34,14 +36,18 @@ STEP_SLACK_MS: Final = 250
 FAILOVER_MS: Final = 60_000
 """For this time, later events leave a fault and its election on the screen. The charts show as much."""
 _OF_ELECTION: Final = ("refused", "repaired")
-"""The kinds of an election's details. However late they come, they do not end that time."""
+"""Refused votes and log repairs. However late they come, they do not push a failover off the screen."""
 _DETAIL: Final = re.compile(r" \((observed|signal SIGKILL|exit 0 \(clean\)|pid [^)]*)\)$")
 _EXIT: Final = re.compile(r"exit -?\d+")
 """An effect that repeats the text of its event."""
 
 
 def cause_of(event: Event, steps: Sequence[UndoStep], actor: str = "you") -> str:
-    """Name the cause: a step, `Picture.actor` (with the keys, if pressed here), or the system."""
+    """Name who caused an event: a step of a scenario, "system", or a user.
+
+    `steps` are the actions taken on this screen. One that matches the event's time and node names the cause, with the
+    keys that were pressed. Any other user's event is attributed to `actor`.
+    """
     if event.step:
         return event.by
     if event.cause == "system":
@@ -64,7 +70,7 @@ def filtered(events: Sequence[Event], words: str) -> list[Event]:
 
 
 def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the newest events up to the cursor, or those around the selected one, in exactly `size`."""
+    """Return the box of events in exactly `size`: the newest up to the shown time, or those around the selected one."""
     inner = size.inner_width
     room = max(0, size.inner_height)
     events = filtered(picture.events, view.filter)
@@ -84,12 +90,13 @@ def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the last events as short sentences, in a box of exactly `size`.
 
-    Refused votes are left out once their election is decided, and a node's health during a catch-up once that has ended.
-    A list, a filter or a lesson gets all details.
+    Refused votes are left out once their election is decided, and so are health events of a finished catch-up. While
+    an event is selected, a filter is set or a lesson runs, the detailed `event_rows` are returned instead.
     """
     if view.chosen is not None or view.filter or view.slide or not picture.events:
         return event_rows(picture, view, size)
     news: list[Event] = []
+    # The groups that have elected a leader after the event in hand. An event without a group counts as group 0.
     decided: set[int] = set()
     for event in reversed(picture.events):
         if event.kind == "leader":
@@ -117,9 +124,10 @@ def _failover(newest_first: Sequence[Event], group: int) -> list[Event]:
         if event.kind in FAULTS:
             found.append(event)
         elif event.kind == "leader" and event.group in (None, group):
+            # An election before the faults belongs to an earlier failover.
             if found and found[-1].kind in FAULTS:
                 break
-            found = found or [event]
+            found = found or [event]  # keep only the newest election
         if not found and event.cause == "user":
             has_acted = True
     return [events[0], *found] if has_acted else found
@@ -128,9 +136,10 @@ def _failover(newest_first: Sequence[Event], group: int) -> list[Event]:
 def _fitted(
     newest_first: Sequence[Event], group: int, draw: Callable[[Event], list[Row]], size: Size
 ) -> tuple[list[Row], int]:
-    """Return the rows of the events that fit, in the order of time, and the number of these events.
+    """Choose the events that fit into `size`. Return their rows, oldest first, and the number of these events.
 
-    Each event of the failover gets a row before any gets its second. Others are shown whole or not at all.
+    The events of the last failover come first, and may be cut so that each has a row. Other events follow, newest
+    first, as long as they fit whole.
     """
     failover = _failover(newest_first, group) or newest_first[:1]
     spare = max(0, size.height - len(failover))
@@ -151,6 +160,7 @@ def _cut(rows: list[Row], height: int, width: int) -> list[Row]:
     """Keep at most `height` rows. If rows are dropped, the last one ends with an ellipsis."""
     if len(rows) <= height:
         return rows
+    # Leave two cells for the ellipsis, and add none if `fit` has just added one.
     kept = fit(rows[height - 1], min(width_of(rows[height - 1]), width - 2))
     last = fit([*kept, (" …" if plain(kept)[-1:] != "…" else "", "dim")], width)
     return [*rows[: height - 1], last]
@@ -163,6 +173,7 @@ def _is_of_finished_catch_up(event: Event, picture: Picture) -> bool:
     catch_up = next(
         (node_frame.way_back for node_frame in frame.nodes if node_frame.node == event.node), None
     )
+    # An "obstacle" is anything that still keeps the node from voting or storing entries.
     if catch_up is None or not catch_up.is_over or frame.obstacle(catch_up.node):
         return False
     return 0 <= event.unix_ms - catch_up.began_unix_ms <= 1000 * catch_up.seconds + STEP_SLACK_MS
@@ -178,15 +189,15 @@ def _age_text(seconds: int) -> str:
 
 
 def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
-    """Return an event with its age, and as many of its effects as fit its line."""
+    """Return an event as a sentence after its age, with its first effect and as many more as fit on the line."""
     seconds = max(0, max(picture.now_ms, picture.clock_ms) - event.unix_ms) // 1000
     age = _age_text(seconds)
     sign, style = event_sign(event.kind)
     style = "warn" if style == "bad" else style  # inverse colours are for what is broken now
-    is_loud = event.kind in FAULTS or event.kind == "leader"
-    sign = " " if style in ("starting", "text") else sign  # routine needs no sign beside its words
+    is_important = event.kind in FAULTS or event.kind == "leader"
+    sign = " " if style in ("starting", "text") else sign  # routine events get no sign
     row = [(f"{age:>7} ago ", "dim"), (f"{sign} ", style)]
-    row.append((_DETAIL.sub("", event.text), style if is_loud else "text"))
+    row.append((_DETAIL.sub("", event.text), style if is_important else "text"))
     if event.cause == "user" and not event.step:
         row.append((f" by {cause_of(event, picture.steps, picture.actor)}", "text"))
     effects = [text for text in event.effect.split(" · ") if text and not _EXIT.fullmatch(text)]
@@ -204,7 +215,10 @@ def newest_event_rows(picture: Picture, view: View, size: Size) -> tuple[list[Ro
 
 
 def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tuple[list[Row], str]:
-    """Return the rows around the selected event, and the note for the box's edge. Events after the shown time are dim."""
+    """Return the rows around the selected event, and the note for the box's edge.
+
+    Events after the shown time are dim.
+    """
     past_count = len(events)
     events = [*events, *filtered(picture.later, view.filter)]
     numbers = [event.sequence for event in events]
@@ -224,15 +238,17 @@ def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tupl
             begin = len(rows)
             end = len(rows) + len(event_lines)
         rows += event_lines
+    # Scroll so that the selected event, rows `begin` to `end`, is visible. If it is too high, show its start.
     first = min(begin, max(end - size.height, first_shown(begin, len(rows), size.height)))
     note = f"{selected + 1} of {len(events)} · enter: go there · esc"
     return rows[first : first + size.height], note
 
 
 def _rows(event: Event, picture: Picture, inner: int) -> list[Row]:
-    """Return an event in columns if it fits them, and otherwise as running text. Nothing is cut."""
+    """Return an event as one row of columns (time, text, cause, effect), or as wrapped text if that is too wide."""
     sign, style = event_sign(event.kind)
     cause = cause_of(event, picture.steps, picture.actor).removeprefix("step ")
+    # The names of a scenario's steps need a wider column for the cause.
     has_steps = any(other.step for other in picture.events)
     if inner >= 100:
         text_cells = 39

@@ -3,7 +3,8 @@
 A cell shows the first of its entries, so a column is the same index in every line, and Raft's rules hold for what is drawn.
 ┃ is the commit index; entries to the right of it are not committed. What the leader knows about a follower: •
 is its match index, if that is behind the log shown, and ▸ its next index. ░ is a part that is only in the
-snapshot. · marks entries whose term the node did not report. Once a log has been cut, each line ends with its first index.
+snapshot. · marks entries whose term the node did not report. Once a log has been compacted, each line ends with
+its first index.
 """
 
 from bisect import bisect_right
@@ -55,6 +56,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return box(title, [], size.width, size.height)
+    # The system has no Raft log, or it is a real server whose API reports no commit index.
     if not has_roles(frame) or (frame.kind.is_polled and commit_index(frame, view.group) is None):
         where = f" in the part {frame.serving().parts[0].name}" if frame.parts[1:] else ""
         words = f" – {frame.kind.words.no_log}{where}"
@@ -62,9 +64,11 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     inner = size.inner_width
     room = size.inner_height
     first_indexes = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
+    # Drop the first indexes if they would leave too little room for the logs.
     if inner - NAME_CELLS - max(map(len, first_indexes.values()), default=0) <= CELLS_MIN + 1:
         first_indexes = {}
     log_width = inner - NAME_CELLS - max(map(len, first_indexes.values()), default=1)
+    # One cell of each line is for the commit mark.
     scale = _scale(picture, frame, view.group, max(CELLS_MIN, log_width - 1))
     nodes = nodes_shown(frame, view, room)
     title.append((_legend(frame, nodes, scale, size.width - _TITLE_CELLS), "dim"))
@@ -83,23 +87,31 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _legend(frame: ClusterFrame, nodes: Sequence[NodeFrame], scale: _Scale, room: int) -> str:
-    """Return the longest legend that fits. The scale is never left out."""
-    signs = ["digit = term, ┃ = commit"] if frame.kind.reports_log else []
-    signs.append("┃ = commit")
+    """Return the legend for the map's title: the longest form that fits `room`.
+
+    If a cell stands for several entries, their number is always given.
+    """
+    legends = ["digit = term, ┃ = commit"] if frame.kind.reports_log else []
+    legends.append("┃ = commit")
     if len(nodes) < len(frame.nodes):
         shown = f"{frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown"
-        signs = [f"{shown} · ┃ = commit", shown]
+        legends = [f"{shown} · ┃ = commit", shown]
     if scale.step == 1:
-        return f"  {signs[0]}"
+        return f"  {legends[0]}"
     step = scaled(scale.step, width=6)
-    texts = [f"  {step}{unit} per cell · {legend}" for legend in signs for unit in (" entries", "")]
+    texts = [
+        f"  {step}{unit} per cell · {legend}" for legend in legends for unit in (" entries", "")
+    ]
     return next(
         (text for text in texts if len(text) <= room), f"  {scaled(scale.step, width=4)} per cell"
     )
 
 
 def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
-    """Name the first index of each log. A node whose log ends before the leader's begins needs a snapshot."""
+    """Return a text with the first index of each log, by node; empty if no log has been compacted.
+
+    It shows why a node needs a snapshot: its log ends before the leader's begins.
+    """
     starts = {
         node_frame.node: state.start
         for node_frame in frame.nodes
@@ -112,12 +124,16 @@ def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
 
 def term_at(state: GroupSnapshot, index: int) -> int | None:
     """Return the term of an entry; None if the node did not report it."""
+    # `state.log` is flat: first index, term, first index, term, with one pair for each run of equal terms.
     run = bisect_right(state.log[0::2], index) - 1
     return state.log[2 * run + 1] if run >= 0 else None
 
 
 def _scale(picture: Picture, frame: ClusterFrame, group: int, cells: int) -> _Scale:
-    """Choose a part that ends at the newest entry and shows the differences between the nodes."""
+    """Choose the range of indexes that the map draws in `cells` cells.
+
+    The range includes the newest entry, the lowest commit index, and the entries of the last `SPAN_MS`.
+    """
     states = [
         state for node_frame in frame.nodes if (state := node_frame.last_group(group)) is not None
     ]
@@ -127,8 +143,9 @@ def _scale(picture: Picture, frame: ClusterFrame, group: int, cells: int) -> _Sc
     lowest = min(state.commit for state in states)
     past = picture.history.between(picture.now_ms - SPAN_MS, picture.now_ms)
     if past and group < len(past[0].high):
+        # `high` is the highest commit index that was known at that time.
         lowest = min(lowest, past[0].high[group])
-    wanted = max(newest - lowest, 1) * 4 // 3
+    wanted = max(newest - lowest, 1) * 4 // 3  # with a margin of a third
     step = 1
     while step * cells < wanted:
         step = _next_step(step)
@@ -149,7 +166,7 @@ def _ruler(scale: _Scale, inner: int) -> Row:
     left = count(scale.first)
     right = count(scale.last_of(scale.cells - 1))
     line = left.ljust(scale.cells - len(right)) + right
-    if scale.cells <= 24:
+    if scale.cells <= 24:  # too narrow for a number at each end
         line = f"{left} … {right}"
         line = line if len(line) <= inner - NAME_CELLS else f"… {right}"
     return fit([(" index ", "dim"), (line, "dim")], inner)
@@ -162,7 +179,7 @@ def _log(
     leader_state: GroupSnapshot | None,
     scale: _Scale,
 ) -> list[Span]:
-    """Draw one node's log. A leader's marks are added only to the log of a node whose status is current."""
+    """Draw one node's log. If the node's status is not current, the log is dim and lacks the match and next marks."""
     if state is None:
         return [("– no report", "dim")]
     if state.last < scale.first:
@@ -180,35 +197,38 @@ def _peer(leader_state: GroupSnapshot | None, node: int) -> PeerSnapshot | None:
 
 
 def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> list[Span]:
-    """Return one span per cell. The commit mark is in the cell after the last committed entry."""
-    committed = scale.cell(state.commit)
-    found: list[Span] = []
+    """Draw a log as one span for each cell, plus the commit mark after the last committed entry.
+
+    `peer` is the leader's progress for this node, and adds the marks for its match and next index.
+    """
+    commit_cell = scale.cell(state.commit)
+    spans: list[Span] = []
     for cell in range(scale.cells):
         index = scale.first_of(cell)
         if index > state.last:
-            found.append((" ", "text"))
+            spans.append((" ", "text"))
         elif index <= state.start:
-            found.append(("░", "dim"))
+            spans.append(("░", "dim"))
         else:
             term = term_at(state, index)
             sign, style = ("·", "dim") if term is None else (str(term % 10), term_style(term))
-            found.append((sign, style if cell <= committed else f"{style} uncommitted"))
-    if committed < -1:
-        found[0] = ("←", "warn")
-    elif committed + 1 < scale.cells:
-        found.insert(committed + 1, ("┃", "commit"))
+            spans.append((sign, style if cell <= commit_cell else f"{style} uncommitted"))
+    if commit_cell < -1:  # the commit mark would be left of the map
+        spans[0] = ("←", "warn")
+    elif commit_cell + 1 < scale.cells:
+        spans.insert(commit_cell + 1, ("┃", "commit"))
     else:
-        found.append(("┃", "commit"))
+        spans.append(("┃", "commit"))
     if peer is not None:
         match_cell = scale.cell(peer.match)
         last_cell = scale.cell(state.last)
         if match_cell < last_cell:
             # The commit mark has moved the uncommitted cells one to the right.
-            _mark(found, match_cell + 1 if peer.match > state.commit else match_cell, "•")
+            _mark(spans, match_cell + 1 if peer.match > state.commit else match_cell, "•")
         next_cell = scale.cell(peer.next)
         if next_cell > last_cell:
-            _mark(found, next_cell + 1, "▸")
-    return found[: scale.cells + 1]
+            _mark(spans, next_cell + 1, "▸")
+    return spans[: scale.cells + 1]
 
 
 def _mark(cells: list[Span], index: int, sign: str) -> None:

@@ -2,7 +2,8 @@
 
 Each column has a rank, and a narrow screen shows only the columns with the lowest ranks.
 
-A `NodeContext` is one node at the shown moment.
+A `NodeContext` is one node at the shown moment. The spark is the small chart of applied entries per second at
+the end of each row. `inner` is the width inside the table's box.
 """
 
 from collections.abc import Sequence
@@ -72,17 +73,18 @@ class _Column:
 
 
 def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple[Row, ...]:
-    """Return the table in exactly `size`, in a box or under a line."""
+    """Return the table of nodes in exactly `size`, in a box or under a line. Its title names the active faults."""
     frame = picture.frame
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
     inner = size.inner_width if boxed else size.width
     contexts = node_contexts(picture, frame, view)
     note_cells = max(len(cells.notes(context)[0]) for context in contexts.values())
-    columns, spark = _fitting_columns(inner, frame, note_cells)
-    rows = _titles(columns, spark, inner)
-    past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
+    columns, spark_width = _fitting_columns(inner, frame, note_cells)
+    rows = _titles(columns, spark_width, inner)
+    past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark_width)
     ceiling = _ceiling(past)
+    # The column titles take two rows, and the box two more or the line one.
     shown = nodes_shown(frame, view, size.height - (4 if boxed else 3))
     for node_frame in shown:
         values = [sample.applied_per_s(node_frame.node) for sample in past]
@@ -95,6 +97,7 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     title += fault_spans(frame.faults, size.width - width_of(title) - TITLE_FRAME_CELLS)
     summary = f"  {map_summary(frame)}".rstrip()
     summary_fits = width_of(title) + len(summary) + TITLE_FRAME_CELLS <= size.width
+    # Without faults in the title, a summary that is too long may be cut.
     if summary and (summary_fits or not frame.faults):
         title += [(summary, "dim")]
     if boxed:
@@ -113,17 +116,23 @@ def fault_spans(faults: Sequence[FaultTruth], room: int) -> list[Span]:
     for shown, fault in enumerate(reversed(faults)):
         sign, style = event_sign("stopped") if fault.action == "stop" else ("!", "warn")
         text = f"  {sign} {without_duration(fault.text)}"
-        left = "" if fault.left_ms is None else f" ({ceil(fault.left_ms / 1_000)} s left)"
+        time_left = "" if fault.left_ms is None else f" ({ceil(fault.left_ms / 1_000)} s left)"
         more = f"  +{len(faults) - shown} more"
-        free = room - width_of(spans) - len(left) - (len(more) if shown + 1 < len(faults) else 0)
+        # Unless this fault is the last, keep room for the "+N more" that may follow it.
+        free = (
+            room - width_of(spans) - len(time_left) - (len(more) if shown + 1 < len(faults) else 0)
+        )
         if spans and len(text) > free:
             return [*spans, (more, "warn")]
-        spans.append((clip(text, max(1, free)) + left, style))
+        spans.append((clip(text, max(1, free)) + time_left, style))
     return spans
 
 
 def is_tiny(frame: ClusterFrame, size: Size) -> bool:
-    """Tell whether a page has room only for `brief_rows`. No page says "terminal too small"."""
+    """Tell whether a page is too small for its table, and must show `brief_rows` instead.
+
+    A slow cluster needs a little more width, for the seconds of its timers.
+    """
     return size.width < (62 if is_slow(frame) else 60) or size.height < 10
 
 
@@ -132,16 +141,16 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
-    cell = _brief_width(frame, size)
+    node_width = _brief_width(frame, size)
     rows: list[Row] = []
-    per_row = max(1, size.width // cell)
+    per_row = max(1, size.width // node_width)
     contexts = node_contexts(picture, frame, view)
     for start in range(0, len(frame.nodes), per_row):
         spans: list[Span] = []
         for node_frame in listed(frame)[start : start + per_row]:
-            words = _brief(contexts[node_frame.node], cell)
+            words = _brief(contexts[node_frame.node], node_width)
             style = contexts[node_frame.node].standing.style
-            text: Row = ((clip(words, cell - 1).ljust(cell - 1), style),)
+            text: Row = ((clip(words, node_width - 1).ljust(node_width - 1), style),)
             spans += [*highlighted(text, when=node_frame.node == view.selected), (" ", "text")]
         rows.append(fit(spans, size.width))
     blank = fit([], size.width)
@@ -160,7 +169,10 @@ def _brief_width(frame: ClusterFrame, size: Size) -> int:
 
 
 def _brief(context: NodeContext, cell: int) -> str:
-    """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
+    """Return a node's sign, name and role for a width of `cell`, such as "▲ n1 leader". A narrow one drops the role.
+
+    In a slow cluster, one bar character after the name shows the time left on the election timer.
+    """
     sign = context.standing.sign
     word = context.standing.note or context.standing.role
     share = context.node_frame.timer_share(context.view.group) if is_slow(context.frame) else None
@@ -179,10 +191,13 @@ def _fitting_columns(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[
     if not frame.kind.exposes_timers:
         columns = _guest_columns(frame)
     elif is_slow(frame):
+        # The last column is the timer. A slow one is always shown, with its seconds.
         columns[-1] = replace(columns[-1], width=TIMER_WIDTH, rank=0)
     if note_cells:
-        always = sum(column.width + 1 for column in columns if not column.rank)
-        room = max(NOTE_CELLS_MIN, inner - 3 - always)
+        # The notes get what the cursor and the columns of rank 0 leave. If that is no more than their minimum, they may
+        # be dropped too.
+        fixed_width = sum(column.width + 1 for column in columns if not column.rank)
+        room = max(NOTE_CELLS_MIN, inner - 3 - fixed_width)
         notes_rank = 1 if room == NOTE_CELLS_MIN else 0
         columns.insert(2, _Column(_NOTES, min(note_cells, room), notes_rank, "left"))
     if part_width := max((len(system_part.name) for system_part in frame.parts), default=0):
@@ -191,6 +206,7 @@ def _fitting_columns(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[
         node_frame.snapshot and node_frame.snapshot.clock_offset_ns for node_frame in frame.nodes
     ):
         columns.append(_Column(declared.CLOCK, 6, 1))
+    # Drop columns, highest rank first, until the spark fits. The cursor takes 2 cells, and each gap 1.
     for rank in range(_RANK_MAX, -1, -1):
         used = 2 + sum(column.width + 1 for column in columns)
         if inner - used >= _SPARK_CELLS_MIN or rank == 0:
@@ -202,7 +218,7 @@ def _fitting_columns(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[
 
 
 def _guest_columns(frame: ClusterFrame) -> list[_Column]:
-    """Return the columns for a user's program or a real server, which report no timer."""
+    """Return the columns for a user's program or a real server, without those that such nodes cannot fill."""
     left_out = (declared.TIMER, declared.TIME_BEHIND, *(() if has_roles(frame) else _OF_ROLES))
     columns = [column for column in _COLUMNS if column.of not in left_out]
     if frame.has_watched_disks:
@@ -218,7 +234,10 @@ def _guest_columns(frame: ClusterFrame) -> list[_Column]:
 
 
 def _with_watched_disks(columns: list[_Column], frame: ClusterFrame) -> list[_Column]:
-    """Put the metrics of all files in the place of the log's."""
+    """Replace the columns about the WAL with those about all files, for nodes whose file writes raftdeck observes.
+
+    Entries per fsync stay if some node reports its entries.
+    """
     of_logs = declared.WAL_RATE, declared.PER_FSYNC, declared.FSYNCS, declared.FSYNC_TIMES
     place = next(index for index, column in enumerate(columns) if column.of in of_logs)
     rest = [column for column in columns[place:] if column.of not in of_logs]
@@ -256,9 +275,10 @@ def _aligned(text: str, column: _Column) -> str:
 
 
 def _ceiling(past: list[Sample]) -> float:
-    """Return the maximum of the scale: the next 1, 2 or 5 above what the leaders applied.
+    """Return the top of the sparks' scale: the leaders' highest rate of applied entries, rounded up.
 
-    A node that catches up applies ten times as much. Its bars are full, and the others stay readable.
+    Followers count only while there is no leader, because one that catches up applies ten times as much and would
+    flatten the other charts.
     """
     highest = 0.0
     for sample in past:
@@ -303,6 +323,7 @@ def map_summary(frame: ClusterFrame) -> str:
         return ""
     leader = frame.leader()
     shown = (leader and _map_of(frame.node(leader))) or maps[0]
+    # Watches are counted on every node. The other numbers are the leader's, or else those of the first node.
     watchers = sum(snapshot.watchers for snapshot in maps)
     text = (
         f"[d] keys {scaled(shown.keys, width=7)} · watches {watchers:,} · leases {shown.leases:,}"

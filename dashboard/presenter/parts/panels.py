@@ -37,7 +37,7 @@ def table(
     width: int,
     chosen: int | None = None,
 ) -> list[Row]:
-    """Return the titles and the rows. The row at `chosen` has the cursor."""
+    """Return a table of `width` cells: a row of titles, and then `rows`. The row with index `chosen` has the cursor."""
     lines = [[(column.title, "dim") for column in columns]]
     lines += [[(cell, "text") if isinstance(cell, str) else cell for cell in row] for row in rows]
     widths = {
@@ -47,23 +47,27 @@ def table(
     for index in reversed(range(len(columns))):
         if columns[index].optional and sum(widths.values()) + _GAP * len(widths) > width:
             del widths[index]
-    found: list[Row] = []
-    for place, line in enumerate(lines, -1):
+    drawn: list[Row] = []
+    for place, line in enumerate(lines, -1):  # the titles are -1, so that `rows` count from 0
         spans: list[Span] = [("▸" if place == chosen else " ", "cursor")]
-        left = width - 1
-        for index, room in widths.items():
-            text = clip(line[index][0], min(room, left))
-            size = cells(text)
-            before = max(0, min(room, left) - size) if columns[index].align == "right" else 0
-            after = min(room + _GAP, left) - size - before
+        remaining = width - 1
+        for index, column_width in widths.items():
+            text = clip(line[index][0], min(column_width, remaining))
+            text_width = cells(text)
+            before = (
+                max(0, min(column_width, remaining) - text_width)
+                if columns[index].align == "right"
+                else 0
+            )
+            after = min(column_width + _GAP, remaining) - text_width - before
             spans += [(" " * before, "text"), (text, line[index][1]), (" " * after, "text")]
-            left -= room + _GAP
-        found.append(highlighted((*spans, (" " * left, "text")), when=place == chosen))
-    return found
+            remaining -= column_width + _GAP
+        drawn.append(highlighted((*spans, (" " * remaining, "text")), when=place == chosen))
+    return drawn
 
 
 def labelled(values: Sequence[tuple[str, Span | str]], width: int) -> list[Row]:
-    """Return a row for each label and its value. A long value continues below itself."""
+    """Return a row for each label and its value, with the values aligned. A long value wraps within its column."""
     indent = max((cells(label) for label, _ in values), default=0) + 1 + _GAP
     rows: list[Row] = []
     for label, value in values:
@@ -80,7 +84,7 @@ def paragraph(text: str, width: int, style: str = "dim") -> list[Row]:
 
 
 def advice(text: str, width: int, *commands: str) -> list[Row]:
-    """Say why there is nothing to show, and which commands of raftdeck change that."""
+    """Return the rows of an empty page: `text` says why it is empty, and the raftdeck `commands` would fill it."""
     rows = [(), *paragraph(text, width, "text"), ()]
     for command in commands:
         rows += wrapped([(f"   raftdeck {command}", "key2")], width - 1, indent=5)

@@ -2,6 +2,7 @@
 
 Of real servers, the tracks may show packets or operations instead (`measure_of`).
 
+A track is a bar chart of one node, with one cell for each `Sample` of the history.
 All tracks have one scale. A track is bright while its node leads, and a dashed line while it is dead or frozen.
 """
 
@@ -33,7 +34,7 @@ MARKS: Final = {
 
 
 def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[int, Event]]:
-    """Yield the events that a chart covers, each with its cell, the newest first."""
+    """Yield (cell, event) for the events within a chart of `cells` columns of `step_ms` each, newest first."""
     end = picture.now_ms - picture.now_ms % step_ms
     for event in reversed(picture.events):
         cell = cells - 1 - max(0, end - event.unix_ms) // step_ms
@@ -43,9 +44,13 @@ def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[
 
 
 def note_gaps(line: list[Span], samples: Sequence[Sample], picture: Picture) -> None:
-    """Write "no data", or dots, where the cluster ran but nothing is known, so that nobody reads the gap as idle time."""
+    """Write "no data", or dots, into the cells of `line` for which the cluster ran but nothing was recorded.
+
+    Otherwise such a gap would look like idle time.
+    """
     began_ms = (picture.frame and picture.frame.started_unix_ms) or picture.oldest_ms
     start = 0
+    # A sample without members stands for a time without a status.
     for is_gap, run in groupby(
         not sample.members and sample.unix_ms > began_ms for sample in samples
     ):
@@ -67,7 +72,7 @@ class Measure(NamedTuple):
 
 
 def measure_of(frame: ClusterFrame | None) -> Measure:
-    """Return the packets if they are known, or else the bytes, or else the operations of a test's clients."""
+    """Choose what the tracks show: packets if known, or else bytes written, or else a test's client operations."""
     if frame is not None and has_packets(frame):
         return Measure("Packets from each node", Sample.packets_per_s, "/s")
     if frame is not None and frame.has_watched_disks:
@@ -84,16 +89,21 @@ def measure_of(frame: ClusterFrame | None) -> Measure:
 
 
 class ThroughputLanes:
-    """The last `cells` steps of every node. `top` is the maximum of the scale, in the unit of `measure`."""
+    """The tracks of all nodes, over the last `cells` intervals of `step_ms`.
+
+    `measure` is what they show, and `top` the maximum of their common scale, in the unit of `measure`.
+    """
 
     def __init__(self, picture: Picture, group: int, cells: int, step_ms: int) -> None:
         self._samples = picture.history.series(picture.now_ms, step_ms, cells)
         self._picture = picture
         self._leaders = [sample.leader(group) for sample in self._samples]
+        # The kind of the newest marked event, by node and then by cell.
         self._marks: dict[int | None, dict[int, str]] = {}
         self.measure = measure = measure_of(picture.frame)
         self.top = max(SCALE_MIN, median_ceiling(sample.written for sample in self._samples))
-        if measure.unit:  # one node may get all of the traffic
+        # Packets and operations may all go to one node, so their scale covers the maximum and not the median.
+        if measure.unit:
             values = (
                 measure.of(sample, node) or 0 for sample in self._samples for node in sample.members
             )
@@ -113,7 +123,10 @@ class ThroughputLanes:
         return merged(self._lines(node, 1)[0])
 
     def rows(self, node: int, height: int) -> list[list[Span]]:
-        """Return a node's track. The marks are in its lowest row, which has the name; a high track adds words."""
+        """Return a node's track in `height` rows, with the signs of events in the lowest.
+
+        A track of several rows also names each event in a word.
+        """
         lines = self._lines(node, height)
         _mark(lines[-1], self._marks.get(node, {}), MARKS if height > 1 else {})
         return [merged(line) for line in lines]
@@ -122,7 +135,7 @@ class ThroughputLanes:
         """Draw a node's chart as `height` lines of single cells, from the top, without the marks of events."""
         top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the tracks
         values = [self.measure.of(sample, node) for sample in self._samples]
-        values = [value and min(value, self.top) for value in values]
+        values = [value and min(value, self.top) for value in values]  # None stays None
         styles = ["good" if leader == node else "calm" for leader in self._leaders]
         lines = [
             [
@@ -134,6 +147,7 @@ class ThroughputLanes:
         note_gaps(lines[-1], self._samples, self._picture)
         for cell, sample in enumerate(self._samples):
             if node in sample.halted:
+                # The node was dead or frozen. That is no alarm if it was away for planned work.
                 lines[-1][cell] = ("╌", "dim" if node in sample.planned else "down")
         return lines
 
@@ -144,6 +158,7 @@ def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) 
         line[cell] = event_sign(kind)
     for cell, kind in kinds.items():
         text = f" {words[kind]} " if kind in words else ""
+        # Try the right of the sign, then its left. A word may cover only blanks, dashes and the lowest bars.
         for start in (cell + 1, cell - len(text)):
             place = slice(start, start + len(text))
             if 0 <= start <= len(line) - len(text) and not plain(tuple(line[place])).strip(" ╌▁"):
@@ -152,8 +167,9 @@ def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) 
 
 
 def time_axis(edge: Row, step_ms: int) -> Row:
-    """Write the times into the lower edge of a chart."""
+    """Return the bottom edge of a chart with labels such as "-10 s" and "now". One cell is `step_ms`."""
     signs = [(sign, style) for text, style in edge for sign in text]
+    # A label needs 8 cells. If the ticks are closer than that, label only every second one.
     for ago_ms in range(0, WINDOW_MS, TICK_MS * (1 if 8 * step_ms <= TICK_MS else 2)):
         label = f" -{ago_ms // 1000} s " if ago_ms else " now "
         end = len(signs) - 1 - ago_ms // step_ms + (2 if ago_ms else 0)

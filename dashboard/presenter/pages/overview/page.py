@@ -21,6 +21,7 @@ def table_height(picture: Picture, width: int) -> int:
     """Return the rows that the table needs for all nodes."""
     if picture.frame is None:
         return 0
+    # Two rows of column titles, and either the two edges of a box or one line above the table.
     title_and_frame_rows = 4 if width >= WIDE else 3
     return len(picture.frame.nodes) + title_and_frame_rows
 
@@ -31,21 +32,26 @@ def table_of_nodes(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def overview_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the pane in exactly `size`. The charts get their room first, then the logs, then the events."""
+    """Return the pane in exactly `size`: from the top, the table of nodes, the logs, the charts and the events.
+
+    The charts keep `CHARTS_MIN` rows, at the cost of the logs and then of the table. The events get only rows that
+    the charts do not need.
+    """
     if picture.frame is None or is_tiny(picture.frame, size):
         return brief_rows(picture, view, size)
     width, height = size
-    table = 0 if view.zoomed else min(table_height(picture, width), height - CHARTS_MIN)
-    logs = len(picture.frame.nodes) + 3
-    if height - table - logs < CHARTS_MIN:
-        logs = 0
-    charts = height - table - logs
-    events = charts - CHARTS_FULL if charts >= CHARTS_FULL + EVENTS_MIN else 0
+    table_lines = 0 if view.zoomed else min(table_height(picture, width), height - CHARTS_MIN)
+    # A row for each node, the row of indexes, and the box's two edges.
+    log_lines = len(picture.frame.nodes) + 3
+    if height - table_lines - log_lines < CHARTS_MIN:
+        log_lines = 0
+    free_lines = height - table_lines - log_lines
+    event_lines = free_lines - CHARTS_FULL if free_lines >= CHARTS_FULL + EVENTS_MIN else 0
     sections = (
-        (table_of_nodes, table),
-        (log_rows, logs),
-        (chart_rows, charts - events),
-        (event_rows, events),
+        (table_of_nodes, table_lines),
+        (log_rows, log_lines),
+        (chart_rows, free_lines - event_lines),
+        (event_rows, event_lines),
     )
     return tuple(
         row for draw, rows in sections if rows for row in draw(picture, view, Size(width, rows))

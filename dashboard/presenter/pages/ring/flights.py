@@ -4,7 +4,8 @@ In a slow or held cluster, a message moves by its own times. A fast cluster deli
 pictures. There, each link shows its most important recent message, and requests and replies move in turns.
 
 A record's `family` is set if it is routine (heartbeats, appends, reads), and its `fate` is its delivery
-state.
+state. A record without a `receiver` is a step within a node, and no message. A flight is a message with its
+position on a link.
 """
 
 from collections import Counter
@@ -30,7 +31,7 @@ OVERDUE_AT: Final = 0.9
 
 
 class Flight(NamedTuple):
-    """A message, and the share of its way that it has behind it."""
+    """A message, and how far it has come on its link: `share` is 0 at the sender and 1 at the receiver."""
 
     record: MessageRecord
     share: float
@@ -44,7 +45,10 @@ class Flights(NamedTuple):
 
 
 def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord]:
-    """Leave out the routine messages that ended too long ago to be drawn. Under load they are most."""
+    """Return the records that the ring may still need: the newest `LAST_KEPT`, and older rare or recent messages.
+
+    Under load, most records are routine messages that ended too long ago to be drawn.
+    """
     since_us = now_us - RECENT_US
     older = records[:-LAST_KEPT]
 
@@ -58,18 +62,25 @@ def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord
 
 
 def are_fast(records: Sequence[MessageRecord]) -> bool:
-    """Tell whether most messages arrive at once. Long election timeouts alone do not make them slow."""
-    took = [
+    """Tell whether most recent messages arrived too fast for their flight to be shown in real time.
+
+    This can be so even in a cluster with long election timeouts.
+    """
+    latencies_us = [
         record.received_us - record.at_us
         for record in records[-LAST_KEPT:]
         if record.received_us is not None
     ]
-    return bool(took) and median(took) < FLIGHT_US / 2
+    return bool(latencies_us) and median(latencies_us) < FLIGHT_US / 2
 
 
 def thinned(flights: Sequence[Flight]) -> list[Flight]:
-    """If the messages would hide each other, keep the newest important one between each two nodes."""
+    """Keep one message for each pair of nodes if so many are drawn as words that they would hide each other.
+
+    The most important message of a pair stays, and among equals the newest.
+    """
     moving = (flight.record for flight in flights if flight.record.fate != "held")
+    # `token` gives a meaning only for a sign, so an empty meaning marks a word.
     drawn_as_words = sum(not meaning for _, meaning in map(token, moving))
     if drawn_as_words <= WORDS_MAX:
         return list(flights)
@@ -81,20 +92,24 @@ def thinned(flights: Sequence[Flight]) -> list[Flight]:
 
 
 def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
-    """Return the messages on their way. One that has not arrived moves as fast as the last on its link."""
-    took: dict[tuple[str, str], int] = {}
+    """Place each message on its link by the time since it left, and return the most important ones first.
+
+    A message that has not arrived moves as fast as the last one that arrived on its link. If it is overdue, it waits
+    just before the receiver.
+    """
+    latency_us_by_link: dict[tuple[str, str], int] = {}
     flights = []
     for record in records:
         link = (record.sender, record.receiver)
-        left_us = record.held_until_us or record.at_us
+        departed_us = record.held_until_us or record.at_us
         if record.received_us is not None:
-            took[link] = record.received_us - left_us
-        share = (now_us - left_us) / max(FLIGHT_US, took.get(link, 0))
+            latency_us_by_link[link] = record.received_us - departed_us
+        share = (now_us - departed_us) / max(FLIGHT_US, latency_us_by_link.get(link, 0))
         if record.fate == "held":
             flights.append(Flight(record, HELD_AT))
         elif record.fate == "under way" and share >= 0:
             flights.append(Flight(record, min(share, OVERDUE_AT)))
-        elif record.receiver and 0 <= share < 1:
+        elif record.receiver and 0 <= share < 1:  # it has ended, but its animation has not
             flights.append(_flight(record, share))
     # Messages pile up before a frozen node and behind a hold. One of each kind stands for the pile.
     piles = {
@@ -105,14 +120,19 @@ def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
 
 
 def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
-    """Return at most one message of the last second for each link."""
+    """Choose one recent message for each link of a fast cluster, and return the most important ones first.
+
+    The positions are an animation: requests cross their links for `FLIGHT_US`, and then replies do.
+    """
     phase, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
     shows_replies = phase == 1  # requests and replies alternate
     recent = [
         record for record in records if record.receiver and 0 <= now_us - record.at_us <= RECENT_US
     ]
-    counts = Counter(record.kind for record in recent)  # of a program's own kinds, rare ones matter
+    counts = Counter(record.kind for record in recent)
     due = [record for record in recent if names_reply(record.kind) == shows_replies] or recent
+    # The last record of a link wins. Within a rank that is the rarest kind, which helps with the unknown kinds of a
+    # user's program.
     due.sort(key=lambda record: (_rank(record), -counts[record.kind]))
     chosen = {(record.sender, record.receiver): record for record in due}
     ranked = sorted(chosen.values(), key=_rank, reverse=True)
@@ -132,7 +152,7 @@ def _rank(record: MessageRecord) -> int:
 
 
 def token(record: MessageRecord) -> tuple[Span, str]:
-    """Return the sign or word that is drawn for a message, and the sign's meaning for the legend (empty for a word)."""
+    """Return the sign or word that is drawn for a message, and its meaning for the legend (empty for a word)."""
     if record.family == HEARTBEATS:
         return (
             (("•", "good"), "reply") if names_reply(record.kind) else (("●", "good"), "heartbeat")
@@ -143,6 +163,7 @@ def token(record: MessageRecord) -> tuple[Span, str]:
         return ("■", "starting"), "append"
     if record.kind == "AppendReply" and record.accepted:
         return ("✓", "starting"), "stored"
+    # The reply to a vote request, or a rejected Append.
     if record.accepted is not None:
         return ("yes", "crown") if record.accepted else ("no", "alarm"), ""
     if word := {"Vote": "vote?", "PreVote": "pre?"}.get(record.kind):

@@ -4,7 +4,8 @@
     ┌─ 1 ─┐ ┌─ 1 ─┐┃┌╌ 2 ╌┐      the commit mark follows the last committed entry
     └no-op┘ └ x←3 ┘┃└ y←1 ┘
 
-A box is always one entry. If not all fit, those stay at which the logs differ, and … stands for the others.
+A box is always one entry. If not all entries fit, the ends and commit indexes of the logs are kept, and …
+stands for the others. A cell is one character position of the terminal.
 """
 
 import re
@@ -46,12 +47,16 @@ class Log(NamedTuple):
         if index <= self.state.start:
             return "snapshot"
         contents = self.state.contents
+        # `contents` covers only the newest entries, and ends with the last one.
         back = self.state.last - index
         return printable(contents[-1 - back]) if 0 <= back < len(contents) else ""
 
 
 class Grid(NamedTuple):
-    """The indexes that are drawn, in order, with the cells inside their boxes; and the rows of a box."""
+    """The layout that all logs share. `cells` maps each drawn index to the inner width of its box, in order.
+
+    `rows` is the height of a box.
+    """
 
     cells: dict[int, int]
     rows: int
@@ -69,19 +74,26 @@ class Grid(NamedTuple):
 
 
 def grid_for(logs: Sequence[Log], width: int, rows: int) -> Grid:
-    """Choose the entries that are drawn in `width` cells."""
+    """Choose the entries that are drawn in `width` cells, and the widths of their boxes.
+
+    The end and the commit index of each log, and the newest entries, come first. Contents are shortened until those
+    fit. Other entries fill the remaining room, newest first.
+    """
+    # Old logs come first, so their ends and commit indexes are chosen before those of current logs.
     states = [log.state for log in sorted(logs, key=lambda log: not log.is_old)]
     ends = [state.last for state in states]
     commits = [state.commit for state in states]
     newest = max(ends, default=0)
-    tail = range(newest, 0, -1)
+    newest_first = range(newest, 0, -1)
     wanted = [newest, min(ends, default=0), max(commits, default=0), *ends, *commits]
-    wanted = [index for index in dict.fromkeys([*wanted, *tail[:NEWEST_WANTED]]) if index]
+    # Drop duplicates, and index 0, which is no entry.
+    wanted = [index for index in dict.fromkeys([*wanted, *newest_first[:NEWEST_WANTED]]) if index]
     grid = Grid({}, rows)
-    for most in CONTENT_CELLS:
-        grid = _filled(logs, chain(wanted, tail), width, rows, most)
+    for content_max in CONTENT_CELLS:
+        grid = _filled(logs, chain(wanted, newest_first), width, rows, content_max)
         if grid.cells.keys() >= set(wanted):
             break
+    # High boxes get a space on both sides of their text, if there is room.
     padded = Grid({index: cells + 2 for index, cells in grid.cells.items()}, rows)
     return padded if rows > 2 and padded.width <= width else grid
 
@@ -89,7 +101,10 @@ def grid_for(logs: Sequence[Log], width: int, rows: int) -> Grid:
 def _filled(
     logs: Sequence[Log], indexes: Iterable[int], width: int, rows: int, content_max: int
 ) -> Grid:
-    """Take entries in the order of `indexes` until `width` is full. Contents get at most `content_max` cells."""
+    """Return a grid with as many of `indexes`, taken in order, as fit into `width`.
+
+    Each box is wide enough for that entry in every log, but a content gets at most `content_max` cells.
+    """
     cells: dict[int, int] = {}
     for index in (index for index in indexes if index not in cells):
         with_entry = [log for log in logs if index <= log.state.last]
@@ -98,18 +113,19 @@ def _filled(
             content_max, max((widths.cells(log.content(index)) for log in with_entry), default=0)
         )
         if rows > 1:
-            inside = max(term_width + 4, content_width)
+            inside = max(term_width + 4, content_width)  # the top edge is "─ 1 ─"
         else:
             inside = term_width + 1 + content_width if content_width else term_width
-        more = cells | {index: max(inside, len(count(index)) - 2)}
-        if Grid(more, rows).width > width:
+        # The index above a box must fit too, and may also use the width of the box's two sides.
+        with_index = cells | {index: max(inside, len(count(index)) - 2)}
+        if Grid(with_index, rows).width > width:
             break
-        cells = more
+        cells = with_index
     return Grid(dict(sorted(cells.items())), rows)
 
 
 def index_row(grid: Grid) -> Row:
-    """Return the indexes, each above its boxes."""
+    """Return the row of indexes, each centred above its column of boxes."""
     text = ""
     for index, cells in grid.cells.items():
         if grid.skips(index):
@@ -134,10 +150,12 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
     mark = space
     if log.has_commit:
         mark = [(("┃", "dim" if log.is_old else "commit"),)] * grid.rows
+    # Each piece is a column of rows. With nothing committed, the commit mark precedes the first entry.
     pieces = [space if state.commit else mark]
     previous = 0
     for index in [*shown, state.last + 1]:  # the last turn draws only a final ellipsis
         if index > previous + 1:
+            # If the commit index is among the entries left out, the mark follows the ellipsis.
             pieces += words("…"), mark if previous < state.commit < index else space
         if index <= state.last:
             pieces += _box(log, index, grid), mark if index == state.commit else space
@@ -146,46 +164,54 @@ def box_rows(log: Log, grid: Grid) -> list[Row]:
 
 
 def _box(log: Log, index: int, grid: Grid) -> list[Row]:
-    """Draw one entry with its term and content. It has a solid border once it is committed, and a dashed one before."""
+    """Draw one entry with its term and content, in `grid.rows` rows.
+
+    A committed entry has a solid border, and an uncommitted one a dashed border. In a single row, they are [entry]
+    and (entry).
+    """
     cells = grid.cells[index]
     term = log.term(index)
     content = log.content(index)
-    number = UNKNOWN if term is None else str(term)
+    term_text = UNKNOWN if term is None else str(term)
     is_committed = index <= log.state.commit or not log.has_commit
-    edge = "bar" if term is None else term_style(term)
+    edge_style = "bar" if term is None else term_style(term)
     if log.is_old:
-        edge = "dim"
-    fill = f"{edge} block" if is_committed and not log.is_old else edge
+        edge_style = "dim"
+    fill_style = f"{edge_style} block" if is_committed and not log.is_old else edge_style
     if not log.has_terms:
-        number = ""
-        edge = "dim" if log.is_old else "bar"
-        fill = "dim" if log.is_old else "text"
-    label = f" {number} " if number else ""
+        term_text = ""
+        edge_style = "dim" if log.is_old else "bar"
+        fill_style = "dim" if log.is_old else "text"
+    label = f" {term_text} " if term_text else ""
     if grid.rows == 1:
-        text = f"{number} {_shortened(content, cells - len(number) - 1)}".strip()
+        text = f"{term_text} {_shortened(content, cells - len(term_text) - 1)}".strip()
         text = widths.ljust(text, cells) if content else widths.center(text, cells)
-        return [((f"[{text}]" if is_committed else f"({text})", fill),)]
+        return [((f"[{text}]" if is_committed else f"({text})", fill_style),)]
     line, side = "─│" if is_committed else "╌┊"
     content = _shortened(content, cells)
 
     def row(ends: str, inside: Span, pad: str) -> Row:
         """Return a row of the box: `inside` centred between the two `ends`, filled with `pad`."""
         left, odd = divmod(cells - widths.cells(inside[0]), 2)
-        return (ends[0] + pad * left, edge), inside, (pad * (left + odd) + ends[1], edge)
+        return (
+            (ends[0] + pad * left, edge_style),
+            inside,
+            (pad * (left + odd) + ends[1], edge_style),
+        )
 
     if grid.rows == 2:
         if content:
             content = widths.center(content, min(cells, widths.cells(content) + 2))
-        return [row("┌┐", (label, fill), line), row("└┘", (content, edge), line)]
+        return [row("┌┐", (label, fill_style), line), row("└┘", (content, edge_style), line)]
     title = ""
-    texts = [number, content]
+    texts = [term_text, content]
     if grid.rows < BOX_ROWS_MAX and content:  # with one row inside, the term moves to the edge
         title = label
         texts = [content]
     elif grid.rows < BOX_ROWS_MAX:
-        texts = [number]
-    body = [row(side * 2, (widths.center(text, cells), fill), " ") for text in texts]
-    return [row("┌┐", (title, edge), line), *body, row("└┘", ("", edge), line)]
+        texts = [term_text]
+    body = [row(side * 2, (widths.center(text, cells), fill_style), " ") for text in texts]
+    return [row("┌┐", (title, edge_style), line), *body, row("└┘", ("", edge_style), line)]
 
 
 def _shortened(content: str, cells: int) -> str:
@@ -203,5 +229,6 @@ def _shortened(content: str, cells: int) -> str:
     beside_value = cells - widths.cells(value)
     if is_too_long and 0 <= beside_value < 3 and value != "…":  # no room for a key and the arrow
         return clip(value, cells)
+    # The key gets what the value leaves, but at least a third of the width.
     key_width = max(2, cells // 3, beside_value - len(arrow))
     return clip(clip(key, key_width) + arrow + value, cells)

@@ -1,9 +1,10 @@
 """What the ring page says below its picture: the followed write, the last messages in words, faults and events.
 
-With a filter, as a lesson sets it, the messages are those of these kinds in the newest term and in its step.
+The followed write is one that the user has sent from the dashboard. A lesson shows slides (`View.slide`), and may
+filter the messages by kind. The list then has only those of the newest term and of the lesson's current step.
 
 A record's `family` is set if it is routine (heartbeats, appends, reads), and its `fate` is its delivery
-state.
+state. A record without a `receiver` is a step within a node.
 """
 
 from collections.abc import Iterable, Sequence
@@ -39,10 +40,15 @@ def shows_each_message(frame: ClusterFrame) -> bool:
 
 
 def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> list[Row]:
-    """Return at most `size.height` rows. With enough room, events and messages have a pane each."""
+    """Return the followed write, the faults, the last messages and the events, in at most `size.height` rows.
+
+    With enough room, events and messages have a pane each. Otherwise they share the rows, and a slide shows only one
+    of the two.
+    """
     frame = picture.frame
     assert frame is not None
     rows: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
+    # Routine messages are worth listing if they are slow, have a program's own types, or pass a filter.
     lists_routine = (
         shows_each_message(frame) or frame.kind.names_messages or bool(view.messages.only)
     )
@@ -51,7 +57,7 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
         events_width = size.width * 9 // 20
         height = size.height - len(rows)
         events, _ = newest_event_rows(picture, view, Size(events_width - 2, height - 2))
-        words = message_rows(records, Size(size.width - events_width - 2, height - 2))
+        messages = message_rows(records, Size(size.width - events_width - 2, height - 2))
         title = "Last messages" if lists_routine else "Last votes and rare messages"
         panes = (
             box(
@@ -60,10 +66,11 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
                 events_width,
                 height,
             ),
-            box([(title, "title")], words, size.width - events_width, height),
+            box([(title, "title")], messages, size.width - events_width, height),
         )
         return [*rows, *side_by_side(*panes)]
     faults = [fault for fault in frame.faults if fault.action != HOLD]  # the legend says "held"
+    # If only one row is left, the messages get it before the faults do.
     if view.slide is None and faults and not (lists_routine and size.height - len(rows) < 2):
         rows.append(tuple(fault_spans(faults, size.width)))
     if lists_routine and (room := size.height - len(rows)) > 0:
@@ -78,11 +85,12 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
 def _records_to_list(
     frame: ClusterFrame, view: View, records: Sequence[MessageRecord], *, has_all: bool
 ) -> list[MessageRecord]:
-    """Choose the records to list, newest first. With a filter, rare messages come before routine ones.
+    """Choose the records to list, newest first.
 
-    Without a filter, heartbeats are left out, and unless `has_all` is set, so are other routine
-    messages.
+    With a filter, rare messages come before routine ones. Without a filter, heartbeats are left out, and so are other
+    routine messages unless `has_all` is set. If any of the rest are held, only those are listed.
     """
+    # Gaps, and the records that the dashboard adds itself (`sequence` not above 0), do not come from a node.
     found = [
         record for record in records[-RECORDS_MAX:] if record.sequence > 0 and record.kind != GAP
     ]
@@ -90,6 +98,7 @@ def _records_to_list(
         states = (node_frame.last_group(view.group) for node_frame in frame.nodes)
         term = max((state.term for state in states if state), default=0)
         since_us = view.slide.since_ms * 1_000 if view.slide else 0
+        # Skip the leading records of older terms, and then what had ended before the lesson's step began.
         found = list(dropwhile(lambda record: record.fields.get("term", term) < term, found))
         found = [
             record
@@ -105,7 +114,11 @@ def _records_to_list(
 
 
 def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
-    """Return the first records that fit, in the order of time. Equal ones with a common end share a row."""
+    """Return a row for each of the first `records` that fit, oldest first.
+
+    Equal messages with a common sender or receiver share a row. The top row counts the held messages that did not
+    fit.
+    """
     groups: list[list[MessageRecord]] = []
     for record in records:
         if equal := next((group for group in groups if _joins(group, record)), None):
@@ -114,27 +127,28 @@ def message_rows(records: Sequence[MessageRecord], size: Size) -> list[Row]:
             groups.append([record])
     held_total = sum(record.fate == "held" for record in records)
     held_shown = sum(record.fate == "held" for group in groups for record in group)
-    held = held_total - held_shown
+    held_hidden = held_total - held_shown
     rows: list[Row] = []
     for equal in sorted(groups, key=lambda group: group[0].at_us):
-        more = [(f" (+{held} held)", "dim")] if held and not rows else []
-        room = size.width - width_of(more)
+        held_note = [(f" (+{held_hidden} held)", "dim")] if held_hidden and not rows else []
+        room = size.width - width_of(held_note)
         forms = [
             ((f" {_names(record.sender for record in equal)} ", "strong"), *wording)
             for wording in _forms(equal)
         ]
         form = next((form for form in forms if width_of(form) <= room), fit(forms[-1], room))
-        rows.append((*form, *more))
+        rows.append((*form, *held_note))
     return rows
 
 
 def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
-    """Tell whether a record can share a row with a group: they say the same, and have a common sender or receiver."""
+    """Tell whether a record can share a group's row: it says the same, and all have one sender or one receiver."""
     first = group[0]
     records = (*group, record)
     if (first.kind, first.words, first.fate) != (record.kind, record.words, record.fate):
         return False
     if not record.receiver:
+        # Steps within nodes share a row only if each is from a different node.
         return len({record.sender for record in records}) == len(records)
     return 1 in (
         len({record.sender for record in records}),
@@ -144,21 +158,23 @@ def _joins(group: Sequence[MessageRecord], record: MessageRecord) -> bool:
 
 def _names(names: Iterable[str]) -> str:
     """List a few names, as in "n2,n10", or count many: "7 nodes"."""
+    # Shorter names first, so that n2 comes before n10.
     found = sorted(set(names), key=lambda name: (len(name), name))
     return ",".join(found) if len(found) <= NAMES_MAX else f"{len(found)} nodes"
 
 
 def _forms(same: Sequence[MessageRecord]) -> list[Row]:
-    """Return the ways to write equal messages, longest first."""
+    """Return the possible texts for a group of equal records, longest first, without the names of the senders."""
     first = same[0]
     if not first.receiver:
+        # A step within a node, so there is no arrow and no receiver.
         words = (
             discards(first.fields)
             if first.kind == "discard" and "term" in first.fields
             else first.words
         )
         return [((one_cell(f"each {words}" if len(same) > 1 else words), "warn"),)]
-    to = _names(record.receiver for record in same)
+    receivers = _names(record.receiver for record in same)
     style = {True: "good", False: "cut", None: "text"}[first.accepted]
     style = "dim" if first.family == HEARTBEATS else style
     gist = _gist(first)
@@ -166,21 +182,22 @@ def _forms(same: Sequence[MessageRecord]) -> list[Row]:
     if first.family == READS and first.reason:
         texts = [first.reason]
     texts += gist, {True: "✓", False: "✖", None: ""}[first.accepted]
-    head = ARROWS[first.fate], (one_cell(f" {to} "), "strong")
+    head = ARROWS[first.fate], (one_cell(f" {receivers} "), "strong")
     return [(*head, (one_cell(f"{first.kind} {text}".strip()), style)) for text in texts]
 
 
 def _gist(record: MessageRecord) -> str:
     """Summarize a message in a few words, such as "index 4-6" or "term 3". The logs beside it show the rest."""
     fields = record.fields
-    if "prev_index" in fields:
+    if "prev_index" in fields:  # an Append
         first, last = fields["prev_index"] + 1, fields["prev_index"] + fields["entries"]
-        if last < first:
+        if last < first:  # it has no entries
             return f"commit {fields['commit']}"
         return f"index {first}" + (f"-{last}" if last > first else "")
     if record.family == HEARTBEATS:
         return ""
     if "term" not in fields:
         return record.summary
+    # A summary reads "term 3, …". For a reply that accepts or refuses, the rest matters more than the term.
     term, _, rest = record.summary.partition(", ")
     return term if record.accepted is None else rest

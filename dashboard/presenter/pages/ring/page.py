@@ -5,6 +5,7 @@ for a projector: it gives the picture the room of the panes. A lesson for beginn
 explained yet (`View.hides`).
 
 A card is the box that the ring draws for a node. A `NodeContext` is one node at the shown moment.
+The picture is the ring with the logs. A notice is a caption below the page, and a slide is a lesson's caption.
 """
 
 from collections.abc import Iterable, Mapping
@@ -35,7 +36,7 @@ _LEGEND_FROM: Final = 8
 _NEWS_FROM: Final = 14
 """The heights of the page from which it has a legend, and news."""
 WORDS_ROWS: Final = 4
-"""Without panes, the legend, the news and a notice share so many rows. So a notice does not move the picture."""
+"""Without panes, the legend, the news and a notice share this many rows, so a notice does not move the picture."""
 _FOR_BEGINNERS: Final = {
     "reply": ("heartbeat", "reply"), "heartbeat": ("heartbeat", "heartbeat"),
     "append": ("entry", "entry"), "stored": ("entry", "stored"),
@@ -44,7 +45,10 @@ _FOR_BEGINNERS: Final = {
 
 
 class _Plan(NamedTuple):
-    """The ring is on the left, and the logs have the rest of the width. Either may be missing."""
+    """The page's layout: the ring's size and node positions on the left, and the width of the logs on the right.
+
+    Without a ring, `seats` is None. Without logs, `logs_width` is 0.
+    """
 
     ring: Size
     seats: Seats | None
@@ -52,7 +56,10 @@ class _Plan(NamedTuple):
 
 
 def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
-    """Return the page in exactly `size`."""
+    """Return the page in exactly `size`: the ring beside the logs, and below them the legend and the news.
+
+    If neither the ring nor the logs fit, the page only lists the nodes.
+    """
     frame = picture.frame
     plan = None if frame is None else _plan(frame, view, size)
     if frame is None or plan is None:
@@ -61,14 +68,19 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     height = plan.ring.height
     flights = _flights(frame, traffic, traffic.until_ms or picture.now_ms)
     panes: list[list[Row]] = []
-    links: Legend = {}
+    link_signs: Legend = {}
     if plan.seats is not None:
-        drawing, links = ring_rows(contexts, plan.seats, plan.ring, flights)
+        drawing, link_signs = ring_rows(contexts, plan.seats, plan.ring, flights)
         panes.append(drawing)
-    meanings = [*_votes(contexts.values()), *_spelled(links), *_role_meanings(contexts.values())]
+    legend_items = [
+        *_votes(contexts.values()),
+        *_spelled(link_signs),
+        *_role_meanings(contexts.values()),
+    ]
     if plan.logs_width:
         nodes, rows_per_node = places(frame, view, height)
         shown = [contexts[node_frame.node] for node_frame in nodes]
+        # The labels of the logs show what the ring does not: a card of one row has no role.
         logs = log_rows(
             shown,
             rows_per_node,
@@ -77,15 +89,15 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
             has_timers=plan.seats is None and cells.is_slow(frame),
         )
         panes.append([*logs, *[fit((), plan.logs_width)] * height][:height])
-        meanings += _log_meanings(
+        legend_items += _log_meanings(
             shown, has_short_votes=rows_per_node <= 2 and plan.logs_width < WIDE_FROM
         )
-    meanings += _spelled(_ring_signs(frame, view, plan, traffic))
+    legend_items += _spelled(_ring_signs(frame, view, plan, traffic))
     below = size.height - height
     pace = _pace(frame, view, flights, traffic)
     rows = [
         *side_by_side(*panes),
-        *_flowed(meanings, pace, size.width)[: _legend_rows(view, below)],
+        *_flowed(legend_items, pace, size.width)[: _legend_rows(view, below)],
     ]
     if not view.is_for_beginners:
         rows += news_rows(picture, view, Size(size.width, size.height - len(rows)), traffic)
@@ -98,23 +110,24 @@ def node_at(frame: ClusterFrame, view: View, size: Size, x: int, y: int) -> int 
         return None
     if x >= plan.ring.width:
         nodes, rows_per_node = places(frame, view, plan.ring.height)
+        # Row 0 has the indexes, and the logs follow.
         return nodes[(y - 1) // rows_per_node].node if 0 < y <= rows_per_node * len(nodes) else None
     areas = plan.seats.areas.items() if plan.seats else ()
     return next((node for node, area in areas if node != CLIENT and area.has(x, y)), None)
 
 
 def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
-    """Divide the page; None if neither the ring nor the logs fit."""
+    """Divide the page between the ring, the logs and the rows of text below them; None if ring and logs do not fit."""
     caption_height = 0 if view.slide else len(caption_rows(view, size.width))
     full_height = size.height + caption_height  # a notice must not change the layout
     has_panes = size.width >= PANES_FROM.width and full_height >= PANES_FROM.height
-    below = LEGEND_ROWS + PANE_ROWS if has_panes and not view.large else WORDS_ROWS
+    text_rows = LEGEND_ROWS + PANE_ROWS if has_panes and not view.large else WORDS_ROWS
     if view.is_for_beginners or full_height < _NEWS_FROM:
-        below = LEGEND_ROWS if full_height >= _LEGEND_FROM else 0
-    below = max(0, below - caption_height)
-    if view.large:  # every log gets its row
-        below = max(min(below, 1), min(below, size.height - 1 - len(frame.nodes)))
-    height = size.height - below
+        text_rows = LEGEND_ROWS if full_height >= _LEGEND_FROM else 0
+    text_rows = max(0, text_rows - caption_height)
+    if view.large:  # give up text rows, except one, until the indexes and every log have a row
+        text_rows = max(min(text_rows, 1), min(text_rows, size.height - 1 - len(frame.nodes)))
+    height = size.height - text_rows
     with_logs = has_logs(frame, view) and size.height > 2
     if not with_logs or (size.width < BOTH_FROM and not view.large):
         ring = Size(size.width, height)
@@ -123,7 +136,8 @@ def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
     else:
         ring = Size(min(RING_WIDTH_MAX, size.width * 19 // 40), height)  # just under half
     plan = _Plan(ring, seats_of(frame, ring), size.width - ring.width)
-    # Tiny cards have no roles. Beside them and the roles, a narrow large view would have no room for entries.
+    # With cards of one row, the labels of the logs must show the roles. In a narrow large view, that would leave
+    # no room for entries, so the ring is dropped instead.
     card_rows_min = 2 if view.large and with_logs and size.width < PANES_FROM.width else 1
     if _card_rows(plan, frame) >= card_rows_min:
         return plan
@@ -139,6 +153,7 @@ def _flights(frame: ClusterFrame, traffic: Traffic, now_ms: int) -> flying.Fligh
     """Place the messages on the ring: by their real times in a slow cluster, and else as a sample."""
     records = traffic.records
     is_slowed = bool(frame.held()) or bool(frame.knobs and frame.knobs.slow)
+    # Long election timeouts count only if the messages are slow too.
     is_slow = is_slowed or (cells.is_slow(frame) and not flying.are_fast(records))
     place = flying.in_real_time if is_slow else flying.sampled
     found = place(records, now_ms * 1_000)
@@ -151,7 +166,8 @@ def _flights(frame: ClusterFrame, traffic: Traffic, now_ms: int) -> flying.Fligh
 def _legend_rows(view: View, below: int) -> int:
     """Return how many of the rows `below` the picture the legend gets.
 
-    It leaves a row to the news if a notice has taken theirs, or if a slide is about messages.
+    The legend gives one row to the news if a notice has taken some of their shared rows, or if a slide filters the
+    messages. A lesson for beginners has no news.
     """
     needs_room = below < WORDS_ROWS if view.slide is None else bool(view.messages.only)
     if needs_room and not view.is_for_beginners:
@@ -222,6 +238,7 @@ def _ring_signs(frame: ClusterFrame, view: View, plan: _Plan, traffic: Traffic) 
         words = "timer" if view.hides("election") else "election timer"
         signs[words] = "▅" if _card_rows(plan, frame) < 3 else "━━", "bar"
     recent = traffic.records[-flying.LAST_KEPT :]
+    # One example of each kind of message. A message that is drawn as a word has no meaning to explain.
     kinds = {(record.kind, record.family): record for record in recent if record.receiver}
     for span, meaning in (flying.token(kinds[kind]) for kind in sorted(kinds)):
         term, words = _FOR_BEGINNERS.get(meaning, ("", ""))
@@ -236,7 +253,10 @@ def _spelled(signs: Mapping[str, tuple[str, str]]) -> list[Row]:
 
 
 def _flowed(items: Iterable[Row], note: str, width: int) -> list[Row]:
-    """Fill rows with the meanings, each into the first that has room. The first row ends with the note."""
+    """Pack legend items into `LEGEND_ROWS` rows, with `note` at the right end of the first.
+
+    Each item goes into the first row that has room. An item that fits nowhere is left out.
+    """
     rooms = [width - len(note) - 3, *[width] * (LEGEND_ROWS - 1)]
     rows: list[Row] = [()] * LEGEND_ROWS
     for item in items:

@@ -3,7 +3,9 @@
 Nodes and links come from one frame, and messages from their records (`flights`).
 
 A card is the box that is drawn for a node, and a seat is its place on the ring. A path is the Braille dots of
-a link. A `NodeContext` is one node at the shown moment.
+a link. A `NodeContext` is one node at the shown moment, and its standing is its role, or a state such as KILLED.
+A partition divides the nodes into sides, with a wall drawn between them. A node is `fresh` if it runs and has
+answered lately. `View.hides` tells whether a lesson has yet to explain something.
 """
 
 import math
@@ -55,7 +57,7 @@ Legend = dict[str, Span]
 def ring_rows(
     contexts: Mapping[int, cells.NodeContext], seats: Seats, size: Size, flights: Flights
 ) -> tuple[list[Row], Legend]:
-    """Return the drawing in exactly `size`, and the signs of its links."""
+    """Draw the ring in exactly `size`. Also return the legend for its walls, links, regions and client."""
     first = next(iter(contexts.values()))
     frame = first.frame
     view = first.view
@@ -64,6 +66,7 @@ def ring_rows(
         area = seats.areas[node]
         for y, row in enumerate(_card(context, area), area.y):
             sketch.write(area.x, y, row)
+    # Reserve the client's cells, so that no note or label takes them before `_draw_client` runs.
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
     for node, context in contexts.items():
         _draw_note(sketch, context, seats.areas[node], size)
@@ -111,7 +114,10 @@ def _cycle(nodes: Sequence[int], cut: Set[tuple[int, int]]) -> list[int]:
 def _divide(
     frame: ClusterFrame, view: View, seats: Seats, size: Size
 ) -> tuple[Sketch, list[tuple[int, ...]], Legend]:
-    """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
+    """Start a sketch whose background shows the sides of a partition, or else the emulated regions.
+
+    Also return the nodes of each side, and the legend for the wall.
+    """
     nodes = tuple(node for node in seats.areas if node != CLIENT)
     cut = frame.cut_links()
     groups = divided(nodes, cut)
@@ -119,33 +125,38 @@ def _divide(
         regions = grounds(frame, nodes, size) if frame.emulation else None
         return Sketch(size, regions), groups, {}
     sides = tuple(_side(frame, view, group, index) for index, group in enumerate(groups))
+    # The directions that still work on links that are cut in only one direction.
     one_way = frozenset(
         (target, source)
         for source, target in cut
         if (target, source) not in cut and {source, target} <= {*nodes}
     )
-    words = " │ ".join(frame.names.join(sorted(group), " ") for group in groups)
-    is_open = any(
+    side_names = " │ ".join(frame.names.join(sorted(group), " ") for group in groups)
+    crosses_wall = any(
         (source in group) != (target in group) for source, target in one_way for group in groups
     )
-    meaning = f"cut: {words}" if len(words) < _SIDE_NAMES_CELLS_MAX else "cut"
-    legend = {meaning: ONE_WAY_WALL if is_open else WALL}
+    meaning = f"cut: {side_names}" if len(side_names) < _SIDE_NAMES_CELLS_MAX else "cut"
+    legend = {meaning: ONE_WAY_WALL if crosses_wall else WALL}
     return Sketch(size, backdrop(nodes, size, sides, one_way)), groups, legend
 
 
 def _side(frame: ClusterFrame, view: View, nodes: tuple[int, ...], number: int) -> Side:
-    """Say whether the voters that run on one side are a majority."""
+    """Return a partition's side, with a colour and labels that say whether its running voters are a majority.
+
+    `number` is the side's position among all sides.
+    """
     if (
         not has_roles(frame)
         or not is_plain(frame)
         or not all(system_part.needs_majority for system_part in frame.parts)
     ):
+        # No single majority decides in this system, so the side has no label and the two colours only alternate.
         return Side(nodes, "minority" if number % 2 else "majority")
     running = {node for node in nodes if frame.node(node).fresh}
     voters = frame.deciding(view.group, running)
-    have = len(running.intersection(voters))
-    count = f"{have} of {len(voters)}"
-    is_majority = have >= quorum_size(len(voters))
+    running_voters = len(running.intersection(voters))
+    count = f"{running_voters} of {len(voters)}"
+    is_majority = running_voters >= quorum_size(len(voters))
     word, ground = ("MAJORITY", "majority") if is_majority else ("NO MAJORITY", "minority")
     return Side(nodes, ground, (f"{word}: {count}", word, count))
 
@@ -154,7 +165,7 @@ def _side(frame: ClusterFrame, view: View, nodes: tuple[int, ...], number: int) 
 
 
 def standing_of(context: cells.NodeContext) -> Standing:
-    """Return a node's state. Until a lesson has shown the roles, a node just runs."""
+    """Return a node's role or state as the ring shows it: just "running" while a lesson hides the roles."""
     return (
         RUNNING if context.node_frame.fresh and context.view.hides("leader") else context.standing
     )
@@ -178,14 +189,18 @@ def _small_card(context: cells.NodeContext, area: Area) -> list[Row]:
     term = _term_text(context)
     if term and len(f"{text} t{term}") < area.width:
         text += f" t{term}"
-    first = spread([(text, style)], [(timer_level(context), "bar selected")], area.width, style)
-    if context.frame.emulation and len(text) + 2 > area.width:  # the name matters more
-        first = fit([(text, style)], area.width, style)
-    return [first, fit([(standing.title, style)], area.width, style)][: area.height]
+    top_row = spread([(text, style)], [(timer_level(context), "bar selected")], area.width, style)
+    # If the timer would crowd the name, leave the timer out.
+    if context.frame.emulation and len(text) + 2 > area.width:
+        top_row = fit([(text, style)], area.width, style)
+    return [top_row, fit([(standing.title, style)], area.width, style)][: area.height]
 
 
 def _card(context: cells.NodeContext, area: Area) -> list[Row]:
-    """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
+    """Draw a node's card: name and term in the top edge, role and note or commit index inside, timer at the bottom.
+
+    A leader has a double border, and a node that does not answer a dashed one.
+    """
     if area.height < _BORDER_FROM:
         return _small_card(context, area)
     standing = standing_of(context)
@@ -197,22 +212,23 @@ def _card(context: cells.NodeContext, area: Area) -> list[Row]:
         and context.state.role == "leader"
         and not context.view.hides("leader")
     )
-    signs = "╔╗╚╝═║" if leads else "╭╮╰╯─│"
+    border = "╔╗╚╝═║" if leads else "╭╮╰╯─│"
     if not context.node_frame.fresh:
-        signs = "╭╮╰╯╌╎"
-    edge = "dim" if standing.style == "follower" else standing.style
+        border = "╭╮╰╯╌╎"
+    edge_style = "dim" if standing.style == "follower" else standing.style
     inner = area.width - 2
-    *corners, flat, side = ((sign, edge) for sign in signs)
+    *corners, flat, side = ((sign, edge_style) for sign in border)
     title: Row = (cursor, "cursor"), (f"{name} ", "strong")
     term_label = ""
     if term:
+        # 9 cells go to the cursor, the word "term" and the spaces.
         term_label = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
     title += (flat,) * (inner - width_of(title) - len(term_label))
-    title += ((term_label, cells.term(context)[1]),)
+    title += ((term_label, cells.term(context)[1]),)  # [1] is the style
     body = [(standing.title, _BADGES.get(standing.style, standing.style))]
     commit = ""
     if context.state is not None and not context.view.is_for_beginners:
-        # The log beside it has this state, which can be newer than a leader's own status.
+        # Use the same state as the log pane. It can be newer than a leader's own status.
         index = context.state.commit if context.node_frame.knows("commit") else None
         commit = f"commit {scaled(index, width=7)}"
     body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
@@ -228,6 +244,7 @@ def _card(context: cells.NodeContext, area: Area) -> list[Row]:
 
 def _draw_note(sketch: Sketch, context: cells.NodeContext, area: Area, size: Size) -> None:
     """Write a role's note, such as "cut off", below or above a node's box if the box has no row for it."""
+    # A card of four rows shows the note inside, and a card of one row gets no note.
     if (note := standing_of(context).note) and 1 < area.height < 4:
         for corner, y in (("╰", area.y + area.height), ("╭", area.y - 1)):
             place = Area(area.x, y, area.width, 1).centre
@@ -236,7 +253,7 @@ def _draw_note(sketch: Sketch, context: cells.NodeContext, area: Area, size: Siz
 
 
 def timer_level(context: cells.NodeContext) -> str:
-    """Return what is left of a node's election timer, in one cell; empty if it does not run."""
+    """Return the time left on a node's election timer as one bar character; empty if it is stopped or hidden."""
     share = _timer_share(context)
     return "" if share is None else _LEVELS[round(share * (len(_LEVELS) - 1))]
 
@@ -249,16 +266,19 @@ def _timer_share(context: cells.NodeContext) -> float | None:
 
 
 def _timer(context: cells.NodeContext, width: int, flat: Span) -> Row:
-    """Draw the lower border: the time that is left, and its seconds or a candidate's votes."""
+    """Draw a card's bottom edge: a bar for the time left on the election timer, then its seconds or the votes.
+
+    `flat` is one cell of the plain border, which is drawn if there is no timer to show.
+    """
     share = _timer_share(context)
     if cells.timer(context)[0] == "quiet" and not context.view.hides("timer"):
-        return (flat,) * (width - 7) + ((" quiet ", "dim"),)
+        return (flat,) * (width - 7) + ((" quiet ", "dim"),)  # the group is quiescent
     if share is None or context.state is None:
         return (flat,) * width
     seconds = context.state.timer_ns / 1e9
     is_slow = cells.is_slow(context.frame)
     note = (f" {seconds:.1f}s" if is_slow else ""), "dim"
-    if votes := votes_note(context.reading, 0):
+    if votes := votes_note(context.reading, 0):  # a room of 0 selects the shortest form
         note = f" {votes}", "candidate"
     room = width - len(note[0])
     filled = math.ceil(share * room)
@@ -267,7 +287,7 @@ def _timer(context: cells.NodeContext, width: int, flat: Span) -> Row:
 
 
 def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
-    """Join the client with the nodes that answer it."""
+    """Draw the client, and a line to each node that replies to it. Return the total reply rate for the legend."""
     rates = {
         node_frame.node: node_frame.rates.acks_per_s
         for node_frame in frame.nodes
@@ -291,8 +311,12 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
 def _draw_links(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View, sides: Sequence[Collection[int]]
 ) -> Legend:
-    """Draw the links between the processes that exist. The wall stands for those that are cut between sides."""
-    signs = {
+    """Draw the links between live nodes, with marks for their faults, and return the legend for the marks.
+
+    A link that is cut both ways gets a cross within a side. Between sides it is left out, because the wall shows the
+    cut. A link that works only one way gets arrows.
+    """
+    fault_signs = {
         link: fault.sign for fault in frame.faults if fault.action != HOLD for link in fault.links
     }
     cut = frame.cut_links()
@@ -300,6 +324,7 @@ def _draw_links(
     alive = [node_frame.node for node_frame in listed(frame) if node_frame.process.state.alive]
     if frame.emulation is not None:  # regions change who is a neighbour
         alive = [node for node in seats.areas if node in alive]
+    # Dim links, highlighted links and one-way links, in the order of drawing.
     dots_by_style: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
     client_link = seats.paths[CLIENT, leader] if leader else ()
     dots_by_style["frame"] += client_link
@@ -308,8 +333,9 @@ def _draw_links(
     for (first_seat, node), (second_seat, peer) in combinations(enumerate(alive), 2):
         path = seats.paths[node, peer]
         open_directions = [link for link in ((node, peer), (peer, node)) if link not in cut]
-        sign = signs.get((node, peer)) or signs.get((peer, node))
+        fault_sign = fault_signs.get((node, peer)) or fault_signs.get((peer, node))
         is_adjacent = second_seat - first_seat in (1, len(alive) - 1)
+        # Highlight the leader's links, and while any link is cut, all that still work.
         is_notable = cut or leader in (node, peer)
         if not open_directions:
             if any(node in side and peer in side for side in sides):
@@ -318,12 +344,13 @@ def _draw_links(
             legend["one way only"] = ("►", "alarm")
             path = seats.paths[open_directions[0]]
             dots_by_style["event"] += path
+            # A long link gets an arrow near each end, and a short link gets one.
             for share in (0.2, 0.8) if len(path) > 30 else (0.6,):
                 sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "alarm"),))
-        elif is_notable or sign or is_adjacent or len(alive) <= MESH_MAX:
+        elif is_notable or fault_sign or is_adjacent or len(alive) <= MESH_MAX:
             dots_by_style["spark" if is_notable else "frame"] += path
-            if sign:
-                sketch.label(_near(path, 0.5), ((sign, "event"),))
+            if fault_sign:
+                sketch.label(_near(path, 0.5), ((fault_sign, "event"),))
     if len(broken) > CROSSES_MAX:
         legend["cut links are not drawn"] = (str(len(broken)), "cut")
         broken = []
@@ -363,18 +390,20 @@ def _draw_flights(
         if record.failed and progress >= DROPPED_AT:
             text = "×"
             style = "cut"
-        elif not meaning:
+        elif not meaning:  # a word, and not a sign: add an arrow at its front
             arrow = _arrow(path)
             text = arrow + text if arrow in "↙←↖" else text + arrow
         if record.fate == "held":
             text = f"‖{text}"
         offsets: Sequence[int] = BESIDE_DOTS
         share = progress
+        # On a cut link, the message flies only to the wall, and reaches it when it is shown as dropped.
         if link in cut and record.fate != "delivered" and (before_wall := sketch.before_wall(path)):
             path = before_wall
             share = min(1, progress / DROPPED_AT)
             offsets = (0,)
         beside = ((x, y + dy) for dy in offsets for x, y in _near(path, share))
+        # If the whole text finds no room, draw only its first character.
         if not sketch.label(beside, ((text, style),)):
             sketch.label(_near(path, share), ((sign[:1], style),))
         if record.fate != "held" and not record.failed:
@@ -383,14 +412,17 @@ def _draw_flights(
 
 
 def _near(path: Sequence[Dot], share: float) -> list[Dot]:
-    """Return the dots around a point of a path, the nearest first."""
+    """Return places for a label: the dots around the fraction `share` of a path, nearest first."""
     middle = round(share * (len(path) - 1))
     places = (middle + side * step for step in range(16) for side in (-1, 1))
     return [path[place] for place in places if 0 <= place < len(path)]
 
 
 def _beside(places: Sequence[Dot], other: Sequence[Dot]) -> list[Dot]:
-    """Reorder candidate places so that those near the line `other` come last. A cross there would seem to cut that line."""
+    """Sort the `places` for a cross so that those near the path `other` come last.
+
+    A cross there would seem to cut that other link.
+    """
     taken = {(x + dx, y) for x, y in map(cell_of, other[::2]) for dx in range(-2, 3)}
     return sorted(places, key=lambda dot: cell_of(dot) in taken)
 

@@ -1,6 +1,7 @@
 """Where the ring has its nodes, its client and its links. That depends only on their number and the size.
 
-A card is the box that is drawn for a node, and a seat is its place on the ring.
+A card is the box that is drawn for a node, and a seat is its place on the ring. Links are drawn with
+Braille dots (`sketch`).
 """
 
 import math
@@ -23,7 +24,7 @@ SEAT_COLUMNS: Final = 11
 
 
 class Seats(NamedTuple):
-    """The area of each node and of the client, and the visible dots from each to each other."""
+    """The area of each node and of the client, and for each pair (from, to) the visible dots of their link."""
 
     areas: Mapping[int, Area]
     paths: Mapping[tuple[int, int], Sequence[Dot]]
@@ -31,8 +32,9 @@ class Seats(NamedTuple):
 
 @lru_cache(maxsize=8)
 def seats_for(nodes: tuple[int, ...], size: Size) -> Seats | None:
-    """Place the nodes clockwise from the top; None if they do not fit."""
+    """Place the nodes clockwise from the top, with the largest cards that stay apart; None if no card fits."""
     for card in CARDS if size.height >= TALL_FROM else CARDS[1:]:
+        # A ring needs room for at least two cards across and three down.
         if size.width < 2 * card.width + 4 or size.height < 3 * card.height:
             continue
         areas = _areas(nodes, size, card)
@@ -50,6 +52,8 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
     """
     seated = nodes if len(nodes) % 2 and len(nodes) > 1 else (CLIENT, *nodes)
     angles = [math.tau * seat / len(seated) for seat in range(len(seated))]
+    # How far the seats reach to the right and down on the unit circle. Dividing by these makes the seats fill the
+    # ellipse. The minimum avoids a division by about 0 with two seats.
     widest = max(0.5, *map(math.sin, angles))
     lowest = max(0.5, *(-math.cos(angle) for angle in angles))
     width = min(size.width - 2 - card.width, max(ASPECT * size.height, SEAT_COLUMNS * len(seated)))
@@ -65,6 +69,7 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
         node: area(math.sin(angle), -math.cos(angle))
         for node, angle in zip(seated, angles, strict=True)
     }
+    # The client needs no card, only one row for the 9 characters of " clients ".
     x, y = cell_of(areas.get(CLIENT, area(0, 0)).centre)
     return areas | {CLIENT: Area(x - 4, y, 9, 1)}
 
@@ -77,7 +82,10 @@ def _are_apart(first: Area, second: Area, gap: Size) -> bool:
 
 
 def _paths(areas: Mapping[int, Area]) -> dict[tuple[int, int], Sequence[Dot]]:
-    """Return the dots of the line between each two areas, in both directions, without those inside the areas."""
+    """Return the dots of the line between each two areas, in both directions.
+
+    Dots inside the two areas are left out, unless no dot would remain.
+    """
     paths: dict[tuple[int, int], Sequence[Dot]] = {}
     for (node, area), (peer, peer_area) in combinations(areas.items(), 2):
         whole = line(area.centre, peer_area.centre)

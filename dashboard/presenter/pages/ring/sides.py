@@ -4,7 +4,8 @@ A side covers its cards and the links between them. Every point of the picture b
 the wall stands where two sides meet. So the nodes keep their seats, and no link within a side crosses the wall.
 A point is half a cell, which is about square.
 
-A card is the box that is drawn for a node. A side's ground is its background colour.
+A card is the box that is drawn for a node. A side's ground is its background colour. A link is a pair
+(source, target) of nodes, and `cut` has the links that pass no messages.
 """
 
 import math
@@ -35,11 +36,12 @@ class Side(NamedTuple):
 
 
 def divided(nodes: Sequence[int], cut: Collection[Link]) -> list[tuple[int, ...]]:
-    """Group the nodes that reach each other in both directions, even if only through others."""
+    """Return the sides: groups of nodes that reach each other in both directions, directly or through others."""
     if not cut:
         return [tuple(nodes)]
     sides: list[set[int]] = []
     for member in nodes:
+        # Take the member and its direct peers, and merge them with every side that they overlap.
         side = {peer for peer in nodes if (member, peer) not in cut and (peer, member) not in cut}
         side = side.union(*(other for other in sides if other & side))
         sides = [*(other for other in sides if not other & side), side]
@@ -49,6 +51,7 @@ def divided(nodes: Sequence[int], cut: Collection[Link]) -> list[tuple[int, ...]
 def seated(nodes: Sequence[int], sides: Sequence[tuple[int, ...]]) -> tuple[int, ...]:
     """Return an order around the ring in which each side sits together. Nodes move only if they must."""
     side_of = {node: side for side in sides for node in side}
+    # Count the changes of side around the ring. If each side is in one piece, there is one for each.
     borders = sum(side_of[node] != side_of[nodes[seat - 1]] for seat, node in enumerate(nodes))
     return tuple(nodes if borders <= len(sides) else (node for side in sides for node in side))
 
@@ -57,9 +60,10 @@ def seated(nodes: Sequence[int], sides: Sequence[tuple[int, ...]]) -> tuple[int,
 def backdrop(
     nodes: tuple[int, ...], size: Size, sides: tuple[Side, ...], one_way: frozenset[Link] | None
 ) -> Backdrop:
-    """Draw the grounds, walls and labels for the seats of `nodes`. Only a new fault or size repeats the work.
+    """Draw the background of the ring: each side's colour and label, and the walls between the sides.
 
-    With `one_way` None, the sides are regions, and only a gap divides them.
+    `one_way` has the links that work in only one direction; a wall that one of them crosses is drawn lighter. If
+    `one_way` is None, the sides are regions, and a blank gap replaces the wall.
     """
     seats = seats_for(nodes, size)
     assert seats is not None
@@ -68,16 +72,17 @@ def backdrop(
     )
     side_of = {node: index for index, side in enumerate(sides) for node in side.nodes}
     passable = {frozenset((side_of[source], side_of[target])) for source, target in one_way or ()}
+    # `owners` has two rows of points for each row of cells.
     cells = [[(" ", sides[index].ground) for index in row] for row in owners[::2]]
     wall = _wall(owners, sides, passable)
     for (x, y), span in wall.items():
         cells[y][x] = (" ", "text") if one_way is None else span
-    solid = frozenset(() if one_way is None else wall)
-    taken = set(solid)
-    cards = {cell for area in seats.areas.values() for cell in _around(area)}
+    wall_cells = frozenset(() if one_way is None else wall)
+    taken = set(wall_cells)
+    card_cells = {cell for area in seats.areas.values() for cell in _around(area)}
     for index, side in enumerate(sides):
         links = (path for link, path in seats.paths.items() if {*link} <= {*side.nodes})
-        free = {
+        own_cells = {
             (x, y)
             for y, row in enumerate(owners[::2])
             for x, owner in enumerate(row)
@@ -85,14 +90,17 @@ def backdrop(
         }
         lines = {*wall, *(cell_of(dot) for path in links for dot in path)}
         side_cards = [seats.areas[node] for node in side.nodes]
-        for (x, y), letter in _label(side.labels, free - lines - cards, lines, side_cards).items():
+        for (x, y), letter in _label(
+            side.labels, own_cells - lines - card_cells, lines, side_cards
+        ).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
-    return Backdrop(cells, frozenset(taken), solid)
+    return Backdrop(cells, frozenset(taken), wall_cells)
 
 
 def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
     """Return the number of the nearest side for each point, by row and column."""
+    # A side's outline is the closed chain of lines through the centres of its cards.
     outlines = []
     for cards in sides:
         centres = [_centre(card) for card in cards]
@@ -108,10 +116,12 @@ def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
         row: list[int] = []
         while len(row) < size.width:
             point = len(row) + 0.5, y + 0.5
-            (near, side), (far, _), *_ = sorted(
+            (nearest, side), (second_nearest, _), *_ = sorted(
                 (distance(point, index), index) for index in range(len(sides))
             )
-            row += [side] * (1 + int((far - near) / 2))  # a step shortens its lead by at most 2
+            # Skip ahead: one step to the right changes each distance by at most 1, so the nearest side stays the
+            # nearest for half the difference.
+            row += [side] * (1 + int((second_nearest - nearest) / 2))
         owners.append(row[: size.width])
     return owners
 
@@ -135,6 +145,7 @@ def _to_line(point: Point, start: Point, end: Point) -> float:
     y = point[1] - start[1]
     dx = end[0] - start[0]
     dy = end[1] - start[1]
+    # Project the point onto the segment: 0 is `start` and 1 is `end`. "or 1" covers a segment of length 0.
     share = max(0, min(1, (x * dx + y * dy) / (dx * dx + dy * dy or 1)))
     return math.hypot(x - share * dx, y - share * dy)
 
@@ -142,7 +153,11 @@ def _to_line(point: Point, start: Point, end: Point) -> float:
 def _wall(
     owners: Sequence[Sequence[int]], sides: Sequence[Side], passable: Collection[frozenset[int]]
 ) -> dict[Cell, Span]:
-    """Return the cells of the wall. It has the points whose neighbour is on another side."""
+    """Return the character and style of each cell of the wall, which covers the points that border another side.
+
+    `owners` has the side of each point, and `passable` the pairs of sides that a one-way link connects.
+    """
+    # For each point of the wall, the two sides that meet there.
     points: dict[tuple[int, int], frozenset[int]] = {}
     for y, (row, below) in enumerate(zip(owners, [*owners[1:], owners[-1]], strict=True)):
         for x, (owner, right, lower) in enumerate(
@@ -161,6 +176,7 @@ def _wall(
             sign = WALL[0]
         else:
             sign = "▄" if y % 2 else "▀"
+        # If the wall fills only half of the cell, the other half shows its side's colour.
         cells[x, y // 2] = sign, f"{sides[owners[other_half_y][x]].ground} {WALL[1]}"
     return cells
 
@@ -181,7 +197,8 @@ def _label(
     """
     middle = [fmean(along) for along in zip(*map(_centre, cards), strict=True)]
     near = {(x + dx, y + dy) for x, y in lines for dx in range(-2, 3) for dy in (-1, 0, 1)}
-    near |= {(x, y + dy) for card in cards for x, y in _around(card) for dy in (-1, 1)}  # for notes
+    # The rows above and below a card may be needed for the note on its role.
+    near |= {(x, y + dy) for card in cards for x, y in _around(card) for dy in (-1, 1)}
 
     def cost(place: Area) -> tuple[int, float]:
         """Rank a position: by how close it is to lines, and then by its distance from the side's middle."""
@@ -189,6 +206,7 @@ def _label(
         crowded = sum((x, place.y) in near for x in ends)
         return crowded, math.dist(_centre(place), middle)
 
+    # For each free cell, the length of the run of free cells that starts there and goes right.
     room: dict[Cell, int] = {}
     for x, y in sorted(free, reverse=True):
         room[x, y] = 1 + room.get((x + 1, y), 0)

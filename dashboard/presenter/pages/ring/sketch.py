@@ -14,7 +14,7 @@ from dashboard.presenter.view import Size
 
 Dot = tuple[int, int]
 _BITS: Final = ((1, 2, 4, 64), (8, 16, 32, 128))
-"""By column and row within a cell."""
+"""The bit of each dot in a Braille character, by column and row within a cell."""
 
 
 class Area(NamedTuple):
@@ -27,7 +27,7 @@ class Area(NamedTuple):
 
     @property
     def centre(self) -> Dot:
-        """The dot in its middle."""
+        """The dot in the middle of the area. A cell is 2 dots wide and 4 high."""
         return 2 * self.x + self.width, 4 * self.y + 2 * self.height
 
     def has(self, x: int, y: int) -> bool:
@@ -36,7 +36,10 @@ class Area(NamedTuple):
 
 
 class Backdrop(NamedTuple):
-    """The cells on which a sketch begins. Dots and labels avoid those that are `taken`."""
+    """The background of a sketch: a character and style for each cell, by row and column.
+
+    Dots and labels avoid the cells that are `taken`. `wall` has the cells of the wall between a partition's sides.
+    """
 
     cells: Sequence[Sequence[Span]]
     taken: frozenset[tuple[int, int]]
@@ -59,14 +62,16 @@ def line(start: Dot, end: Dot) -> list[Dot]:
 
 
 class Sketch:
-    """What is drawn later covers what was drawn before. Only dots of one style share a cell."""
+    """A drawing in progress. Text covers what was drawn before, and dots cover only dots of another style."""
 
     def __init__(self, size: Size, backdrop: Backdrop | None = None) -> None:
         self._size = size
+        # The backdrop's cells, kept so that dots can take their background colour.
         self._ground = backdrop.cells if backdrop else None
         self._wall = backdrop.wall if backdrop else frozenset()
         blank = [[(" ", "text")] * size.width] * size.height
         self._cells: list[list[Span]] = [list(row) for row in self._ground or blank]
+        # The cells (column, row) that hold text or the wall. Dots and labels avoid them.
         self._written: set[tuple[int, int]] = set(backdrop.taken if backdrop else ())
 
     def dots(self, dots: Iterable[Dot], style: str) -> None:
@@ -75,20 +80,21 @@ class Sketch:
         for x, y in dots:
             column, row = x // 2, y // 4
             if (column, row) not in self._written:
-                name = f"{ground[row][column][1]} {style}" if ground else style
-                sign, before = self._cells[row][column]
-                code = ord(sign) if before == name and sign != " " else BRAILLE
-                self._cells[row][column] = chr(code | _BITS[x % 2][y % 4]), name
+                cell_style = f"{ground[row][column][1]} {style}" if ground else style
+                sign, old_style = self._cells[row][column]
+                # A cell has one style. Add to its dots if the style is the same, or else start from blank.
+                code = ord(sign) if old_style == cell_style and sign != " " else BRAILLE
+                self._cells[row][column] = chr(code | _BITS[x % 2][y % 4]), cell_style
 
     def before_wall(self, path: Sequence[Dot]) -> Sequence[Dot]:
-        """Return a path as far as the wall; nothing if it meets none."""
+        """Return the part of a path before a partition's wall, at least one dot; empty if the path meets no wall."""
         for index, dot in enumerate(path):
             if cell_of(dot) in self._wall:
                 return path[: max(1, index)]
         return ()
 
     def write(self, x: int, y: int, row: Row) -> None:
-        """Write from a cell on. What lies outside is left out."""
+        """Write text from the cell (x, y) to the right. What falls outside the sketch is left out."""
         signs = ((sign, style) for text, style in row for sign in one_cell(text))
         for column, span in enumerate(signs, x):
             if 0 <= column < self._size.width and 0 <= y < self._size.height:
@@ -96,7 +102,7 @@ class Sketch:
                 self._written.add((column, y))
 
     def label(self, places: Iterable[Dot], row: Row) -> bool:
-        """Centre a text on the first place where it covers no other text. Tell whether there was one."""
+        """Centre a text on the first of `places` where it covers no other text. Return whether it was written."""
         width = width_of(row)
         for middle, y in map(cell_of, places):
             x = max(0, min(middle - width // 2, self._size.width - width))
@@ -106,7 +112,7 @@ class Sketch:
         return False
 
     def rows(self) -> list[Row]:
-        """Return the drawing."""
+        """Return the drawing as rows, with adjacent cells of one style joined into a span."""
         sign = itemgetter(0)
         style = itemgetter(1)
         return [
