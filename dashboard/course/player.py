@@ -291,15 +291,18 @@ class _Run:
         If it is not, and the slide still has a second try, raise `CommandError` so that `slide` repeats it.
         """
         measured = step.measured(output)
-        is_expected = measured is not None and step.expect in ("", measured)
+        expected = (
+            step.expect if step.answers else ""
+        )  # otherwise `expect` is a condition to wait for
+        is_expected = measured is not None and expected in ("", measured)
         question = " ".join(unmarked(step.ask).split())
         answer = Answer(question, step.unit, predicted, measured, is_expected, step.simulated)
         self.audience.say(str(answer), "answer")
         self._answers.append(answer)
         if not is_expected:
             complaint = "The output does not answer the question"
-            if step.expect:
-                complaint = f'This result is unusual: the lesson expects "{step.expect}"'
+            if expected:
+                complaint = f'This result is unusual: the lesson expects "{expected}"'
             if self._may_repeat:
                 raise CommandError(Exit.FAILED, complaint[0].lower() + complaint[1:])
             self.audience.say(f"{complaint}. {ADVICE}", "warning")

@@ -227,7 +227,8 @@ def scaled(value: float | None, width: int) -> str:
     for size, unit in ((1e3, "k"), (1e6, "M"), (1e9, "G"), (1e12, "T")):
         for digits in (1, 0):
             text = f"{value / size:.{digits}f}{unit}"
-            if len(text) <= width and abs(value) < size * 1000:
+            is_zero = not round(value / size, digits)
+            if len(text) <= width and abs(value) < size * 1000 and not is_zero:
                 return text
     return "#" * width
 

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from cluster.common.exits import UsageError
+from cluster.common.text.masking import masked_line
 from cluster.testing.check.finding import Verdict
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.fixture import cause_of
@@ -47,9 +48,10 @@ def explanation_of(exploration: Exploration) -> str:
     finding = results.finding()
     first_failure = results.failures()[0]
     lines = [f"raftdeck: {finding.reason}", *finding.lines]
-    has_repeat_command = any(line.endswith(first_failure.repeat) for line in lines)
+    repeat = masked_line(first_failure.repeat)
+    has_repeat_command = any(line.endswith(repeat) for line in lines)
     if first_failure.fails_under_fault and not has_repeat_command:
-        lines.append(f"repeat: {first_failure.repeat}")
+        lines.append(f"repeat: {repeat}")
     return "\n  ".join(lines)
 
 

@@ -182,11 +182,14 @@ def _target_text(frame: ClusterFrame, node_frame: NodeFrame, group: int) -> str:
     return text
 
 
+def for_regions(actions: Sequence[Action]) -> list[Action]:
+    """Return the verbs that can take a whole region."""
+    return [action for action in actions if action.name not in _FOR_ONE_NODE]
+
+
 def region_menu(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> FaultMenu:
     """Return the content of the fault menu for the whole region of a node."""
-    menu = node_menu(
-        frame, node, group, [action for action in actions if action.name not in _FOR_ONE_NODE]
-    )
+    menu = node_menu(frame, node, group, for_regions(actions))
     if absence(frame, node) or not (region := frame.hardware.region(node)):
         return menu
     nodes = frame.hardware.by_region(node_frame.node for node_frame in frame.nodes)[region]

@@ -25,6 +25,7 @@ from dashboard.screen.fault_menu import (
     REGION_KEY,
     absence,
     action_for,
+    for_regions,
     node_menu,
     options_for,
     region_menu,
@@ -125,7 +126,8 @@ class Faults:
         if why := absence(frame, node):  # the node was removed while the menu was open
             deck.say(why)
             return
-        action = action_for(self.actions, key, frame.node(node), frame)
+        offered = for_regions(self.actions) if menu.has_region else self.actions
+        action = action_for(offered, key, frame.node(node), frame)
         if action is None:
             deck.say(layout_hint(key) or f"{key}: this key does nothing for {deck.names(node)} now")
             return

@@ -149,7 +149,7 @@ class UndoList:
         """Collect the verbs and other requests that have ended. Return a notice for the user about each."""
         ended = [work for work in self._running if work.future.done()]
         marked = [future for future in self._marks if future.done()]
-        self._marks = [future for future in self._marks if not future.done()]
+        self._marks = [future for future in self._marks if future not in marked]
         notices = [_mark_notice(future) for future in marked]
         for other in [other for other in self._others if other.done()]:
             name = self._others.pop(other)

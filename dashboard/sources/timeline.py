@@ -255,7 +255,7 @@ class Timeline:
     def mark(self, text: str) -> None:
         """Add a note at the cursor. It is kept only in memory, and not in the recording."""
         # A negative sequence number cannot collide with that of a real event.
-        number = -1 - len(self._marks)
+        number = self._marks[-1].sequence - 1 if self._marks else -1
         self._marks.append(Event(number, self.now_ms, "user", MARK, None, text))
         del self._marks[:-MARKS_MAX]
         self._refresh_events()

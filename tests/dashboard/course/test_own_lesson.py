@@ -189,6 +189,15 @@ def test_an_explanation_is_left_out_beside_a_number_that_contradicts_it(
     assert ("unusual: the lesson expects 5 to 9." in out) != is_explained
 
 
+@pytest.mark.process
+@pytest.mark.long(3)
+def test_a_condition_beside_a_number_is_not_taken_for_its_answer(tmp_path, capsys):
+    step = "ask = 'Q?'\nshow = 'store'\nnumber = '(\\d+) operations replayed'\nexpect = 'leader=1'"
+    path = written(tmp_path, f'{LESSON}{step}\nthen = "Because."')
+    assert main(["lesson", str(path), "--auto", "--data", str(tmp_path)]) == 0
+    assert "Because." in capsys.readouterr().out
+
+
 def test_the_list_has_the_parts_of_lessons_and_the_chaos_scripts(capsys):
     assert main(["lesson", "--list"]) == 0
     assert {"group-commit", "losing_a_leader.py"} <= {*capsys.readouterr().out.split()}

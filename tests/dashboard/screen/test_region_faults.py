@@ -36,3 +36,9 @@ def test_the_palette_completes_a_region_before_it_acts(rig):
     assert palette.enter(rig.controller, "region:e") == "kill region:eu"
     palette.enter(rig.controller, "region:eu")
     assert rig.runner.did == []
+
+
+@pytest.mark.parametrize("key", ["n", "d"])
+def test_a_key_that_the_menu_of_a_region_hides_does_nothing(rig, key):
+    rig.press(*"jxR", key)
+    assert (rig.runner.did, rig.controller.dialog) == ([], None)
