@@ -7,7 +7,7 @@ independent = "key"
 
 
 def requests(client: Any) -> Iterator[dict[str, Any]]:
-    """Yield a read or a write. Few keys make requests overlap."""
+    """Yield a read or a write. There are only two keys, so that concurrent requests often hit the same one."""
     key = client.random.randrange(2)
     if client.random.random() < 0.25:
         yield {"type": "write", "key": key, "value": client.unique()}

@@ -170,6 +170,7 @@ def _repeat(item: pytest.Item, error: BaseException | None) -> None:
         test.exploration.tell_interruption()
         raise
     finally:
+        # An interrupted exploration has no verdict, and `_conclude` then reports that it did not end.
         test.is_over = repeater.has_verdict
 
 

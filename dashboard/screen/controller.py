@@ -33,7 +33,7 @@ from dashboard.screen.dialogs import Dialog, Prompt, Question
 from dashboard.screen.event_list import EventList
 from dashboard.screen.fault_menu import choices_for
 from dashboard.screen.faults import Faults
-from dashboard.screen.guests import key_refusal, keys_for
+from dashboard.screen.guests import key_refusal, with_adjusted_help
 from dashboard.screen.hints import layout_hint
 from dashboard.screen.keymap import PAGES, sections_on
 from dashboard.screen.keys import SELECTING, Key, Reader
@@ -214,11 +214,14 @@ class Controller:
 
     @property
     def tabs(self) -> tuple[Page, ...]:
-        """The pages that have a tab. A page keeps its tab once it has had content, so that no fault moves the tabs."""
-        known = self._with_content
-        known.update([name for name in PAGES if name not in known and PAGES[name].has_tab(self)])
+        """The pages that have had content, and can be opened here. They are remembered, so that no fault moves the tabs."""
+        for name, page in PAGES.items():
+            if name not in self._with_content and page.has_tab(self):
+                self._with_content.add(name)
         return tuple(
-            name for name in PAGES if name in known and not self.refusal(PAGES[name].opener)
+            name
+            for name, page in PAGES.items()
+            if name in self._with_content and not self.refusal(page.opener)
         )
 
     def explain(self) -> tuple[tuple[str, str], ...]:
@@ -383,7 +386,7 @@ class Controller:
     def offered(self, keys: Iterable[Key]) -> tuple[Key, ...]:
         """Return the commands among `keys` that are not refused, with help texts for this kind of node."""
         usable = tuple(key for key in keys if not self.refusal(key))
-        return keys_for(self.kind, usable)
+        return with_adjusted_help(self.kind, usable)
 
     def refusal(self, key: Key) -> str:
         """Say why a command cannot work here; empty if it can."""

@@ -39,7 +39,7 @@ def key_refusal(kind: NodeKind, command: str) -> str:
     return kind.lacks(_FEATURES[command]) if command in _FEATURES else ""
 
 
-def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
+def with_adjusted_help(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
     """Return the commands, with the help of "hold network" corrected if raftdeck cannot hold the nodes' timers."""
     if kind.exposes_timers:
         return tuple(keys)

@@ -85,7 +85,7 @@ class SlideShow(Closing):
         Without it, that slide stays until the presenter quits. `reached` gets the number of each slide that begins.
         """
         self.is_finished = False
-        self._way_on = way_on
+        self._next_lesson_hint = way_on
         self.answers: list[Answer] = []
         self.error: Exception | None = None
         self._lesson = lesson
@@ -176,12 +176,12 @@ class SlideShow(Closing):
             )
 
     def _last_page_hint(self) -> str:
-        """Say what the lesson is doing, or what the next key does, on the newest page."""
+        """Say what the lesson is doing, or what the next key does, on the last page so far."""
         if self._state == "working":
             return self._progress or "working …"
         if self._state == "waiting":
             return "n: restore, go on" if self._lab.is_disturbed else "n: next"
-        return self._way_on or "the end"
+        return self._next_lesson_hint or "the end"  # the lesson is over
 
     def turn(self, step: int) -> int | None:
         """Move the cursor one page forward (1), back (-1) or not at all (0). After the newest page, the lesson goes on.
@@ -196,7 +196,7 @@ class SlideShow(Closing):
                 self.go_to(self._pages[0].number - 1)
                 return None
             leaves_last = step > 0 and self._at == len(self._pages) - 1
-            if leaves_last and self._state == "over" and self._way_on:
+            if leaves_last and self._state == "over" and self._next_lesson_hint:
                 self.is_finished = True
             if leaves_last and self._state == "waiting":
                 self._add_page()

@@ -126,8 +126,9 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
     texts = texts_in(changes["hardware"]) if changes.get("hardware") else dict(before)
     given = {name: read_setting(name, changes[name]) for name in SETTINGS if name in changes}
     try:
-        for name in filter(given.get, _BY_NODE):
-            given[name] = _overlaid(texts[name], given[name])
+        for name in _BY_NODE:
+            if given.get(name):  # an empty text clears the setting instead
+                given[name] = _overlaid(texts[name], given[name])
         texts = _without_lost_regions(texts, given) | given
         notation.read_hardware(**texts)  # only to check that the texts fit together
     except ValueError as error:

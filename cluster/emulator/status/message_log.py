@@ -176,6 +176,7 @@ class MessageLog:
             fate="under way" if receiver else "",
             duplicate=note.duplicate,
         )
+        # A heartbeat or a reply that confirms a read moves to the family of reads.
         return self._read_rounds.marked(record)
 
     def _sent(self, name: tuple[int, int, int], at_us: int, note: Note) -> None:

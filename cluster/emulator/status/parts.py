@@ -33,7 +33,10 @@ def missing_leaders(part_frame: ClusterFrame) -> int:
 
 
 def rivals(part_frame: ClusterFrame) -> tuple[int, ...]:
-    """Return all nodes of one part that claim to lead if they are more than the recipe allows; otherwise nothing."""
+    """Return all nodes of one part that claim to lead if they are more than the recipe allows; otherwise nothing.
+
+    A cluster without parts may have one leader. A limit of None allows any number.
+    """
     leaders_max = part_frame.parts[0].leaders if part_frame.parts else 1
     claimants = part_frame.claimants()
     return claimants if leaders_max is not None and len(claimants) > leaders_max else ()

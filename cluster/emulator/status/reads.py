@@ -40,7 +40,7 @@ def reads_of(frame: ClusterFrame) -> Reads:
 
 
 def _reported_reads(frame: ClusterFrame) -> Reads:
-    """Return the reads that the nodes with a fresh status and the cluster's own load report."""
+    """Add up the reads, as reported by the cluster's own load and by each node with a fresh status."""
     per_node = [
         (node_frame.rates.reads_per_s, node_frame.snapshot.traffic)
         for node_frame in frame.nodes

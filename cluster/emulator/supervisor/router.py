@@ -155,7 +155,7 @@ class RequestRouter:
 
     def _tune(self, request: protocol.Tune) -> Generator[None, None, Knobs]:
         """Change knobs for a user. During a sweep, only switching the load off is allowed, and stops the sweep."""
-        self.sweeper.give_way(read_changes(request.options, self.operations.spec.kind))
+        self.sweeper.before_user_change(read_changes(request.options, self.operations.spec.kind))
         return (yield from self.tuning.tune(request))
 
     def _steer_load(self, report: protocol.ReportLoad) -> protocol.LoadOrders:

@@ -112,7 +112,7 @@ class Sweeper:
             self._final_revision = self._tuner.revision
             self._update(state="ended", problem="the cluster went down")
 
-    def give_way(self, changes: Changes) -> None:
+    def before_user_change(self, changes: Changes) -> None:
         """Prepare for a user's change. Switching the load off stops a sweep, and other changes are refused."""
         if self._running is not None and changes == {"load": False}:
             self._shall_stop = self._keeps_load_off = True

@@ -272,15 +272,16 @@ class Tuning:
             raise OperationFailedError("a change of knobs is in progress; try again after it")
         after = self._checked(self._read(request.options), request)
         # A sweep must restore the engine, but a change away from the ledger engine cannot be undone.
-        if self._knobs.engine == LEDGER != after.engine:
+        if self._knobs.engine == LEDGER and after.engine != LEDGER:
             raise UsageError(
                 "a sweep of the engine would end this cluster's ledger for good; sweep a cluster with another engine"
             )
         frame = self._operations.observer.newest_frame(os.getpid())
         if needing_restart := restart_reasons(self._operations.spec, self._spec_of(after)):
             check_restart(frame, needing_restart, is_confirmed=request.restart)
+        # `knobs`, unlike `_knobs`, includes the effects of `node add` and `node remove`.
         if after.nodes != self.knobs.nodes:
-            self._checked_resize(frame, after.nodes)
+            self._checked_resize(frame, after.nodes)  # only for its checks
 
     def _checked(self, changes: Changes, request: Tune) -> Knobs:
         """Return the knobs after a change. Raises `CommandError` if they cannot work, or are not confirmed."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from cluster.common.exits import CommandError, Exit
-from dashboard.cli.common.output import advise_on
+from dashboard.cli.common.output import name_in_advice
 
 if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster
@@ -22,7 +22,7 @@ def attach(cluster: str | None) -> LocalCluster:
 
     connection = LocalCluster.attach(cluster)
     # Commands that later messages suggest shall name this cluster.
-    advise_on(connection.run_dir.name)
+    name_in_advice(connection.run_dir.name)
     context = click.get_current_context()
     context.call_on_close(connection.close)
     # If a scenario runs this command, the events name its step as their cause.

@@ -58,7 +58,7 @@ def _json_fallback(value: object) -> str:
     return str(value)
 
 
-def advise_on(cluster: str) -> None:
+def name_in_advice(cluster: str) -> None:
     """Remember the cluster that advised commands in later messages must act on, unless one is already known."""
     state = click.get_current_context().obj
     state.cluster = state.cluster or cluster

@@ -19,9 +19,7 @@ class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in new
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter as error:
-            self.fail(
-                f"{error.message} Your own workload is a file that ends with .py.", param, ctx
-            )
+            self.fail(f"{error.message} Or give a file of your own that ends with .py.", param, ctx)
 
     @override
     def shell_complete(

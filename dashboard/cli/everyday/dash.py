@@ -9,7 +9,7 @@ from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, cluster_option, large_option, light_option
-from dashboard.cli.common.output import advise_on, note
+from dashboard.cli.common.output import name_in_advice, note
 from dashboard.cli.common.screens import (
     data_dir_of,
     live_controller,
@@ -64,7 +64,7 @@ def dash(
     `?` explains the screen and its keys. The cluster continues when you leave the dashboard or close the terminal.
     """
     if name:
-        advise_on(name)
+        name_in_advice(name)
     require_terminal(
         "raftdeck status" if replay is None else f"raftdeck replay {shlex.quote(replay)}"
     )
@@ -78,7 +78,7 @@ def dash(
 
     run_dir = find_run_dir(name or cluster)
     refuse_other_version(run_dir)
-    advise_on(run_dir.name)
+    name_in_advice(run_dir.name)  # if no name was given, it is known only now
     data_dir = data_dir_of(run_dir)
     look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=data_dir, shots=shots)
     with live_controller(run_dir, readonly=readonly, large=large) as controller:

@@ -22,7 +22,7 @@ from dashboard.cli.common import guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option, on_option
-from dashboard.cli.common.output import advise_on, note, print_json
+from dashboard.cli.common.output import name_in_advice, note, print_json
 from dashboard.cli.common.settings import node_options, setting_option
 
 if TYPE_CHECKING:
@@ -169,7 +169,7 @@ def up(
     cluster = _launch(spec, program)
     with contextlib.closing(cluster):
         try:
-            advise_on(str(spec.data_dir) if settings["data"] else spec.name)
+            name_in_advice(str(spec.data_dir) if settings["data"] else spec.name)
             _warn_of_settings(cluster.spec)
             with progress.showing("waiting until the nodes are ready"):
                 frame = cluster.wait_ready(timeout, most=most)

@@ -168,10 +168,16 @@ def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) 
 
 def time_axis(edge: Row, step_ms: int) -> Row:
     """Return the bottom edge of a chart with labels such as "-10 s" and "now". One cell is `step_ms`."""
-    signs = [(sign, style) for text, style in edge for sign in text]
-    # A label needs 8 cells. If the ticks are closer than that, label only every second one.
-    for ago_ms in range(0, WINDOW_MS, TICK_MS * (1 if 8 * step_ms <= TICK_MS else 2)):
-        label = f" -{ago_ms // 1000} s " if ago_ms else " now "
-        end = len(signs) - 1 - ago_ms // step_ms + (2 if ago_ms else 0)
-        signs[end - len(label) : end] = [(sign, "dim") for sign in label]
-    return fit(merged(signs), len(signs))
+    cells = [(char, style) for text, style in edge for char in text]
+    cells_per_label = 8
+    label_every_ms = TICK_MS if cells_per_label * step_ms <= TICK_MS else 2 * TICK_MS
+    for ago_ms in range(0, WINDOW_MS, label_every_ms):
+        tick = len(cells) - 1 - ago_ms // step_ms
+        if ago_ms:
+            label = f" -{ago_ms // 1000} s "
+            end = tick + len("s ")  # the "s" stands on the tick
+        else:
+            label = " now "
+            end = tick  # the corner of the edge stays
+        cells[end - len(label) : end] = [(char, "dim") for char in label]
+    return fit(merged(cells), len(cells))

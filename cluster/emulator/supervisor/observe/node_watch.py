@@ -174,7 +174,7 @@ class NodeWatch:
         if previous and (previous.pid, previous.incarnation) != (status.pid, status.incarnation):
             self._history.clear()
             previous = None
-        # `CatchUpWatch` keeps the report on the catch-up, so the history need not.
+        # Drop `return_report` (how the node caught up after its restart), because `CatchUpWatch` keeps it.
         self._last_status = replace(status, return_report=None)
         remember(self._history, Seen(at_s, self._last_status))
         outdate(self._history, keep_all_since_s)

@@ -113,7 +113,7 @@ def test_a_dashboard_drops_the_verbs_of_an_earlier_cluster_and_works_on_the_next
         until(lambda: runner.writer.write.answer)
         runner.mark("connected").result(WAIT_S)
         gate = threading.Event()
-        runner._wish(lambda _: gate.wait(WAIT_S))  # a verb that takes long
+        runner._queue_change(lambda _: gate.wait(WAIT_S))  # a verb that takes long
         queued = [runner.submit(kill, "n1"), runner.add_nodes(1)]
         first.down()
         with running(home, "other") as second:
