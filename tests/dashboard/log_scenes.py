@@ -93,7 +93,7 @@ def scene(nodes=5, fault="", name="healthy"):
         return picture
     command = parse_fault(fault)
     hit = tuple(int(name[1:]) for name in command.selector.split(","))
-    truth = ActiveFault(1, command.verb, hit, command.options, 7, 0, 0).truth(
+    truth = ActiveFault(1, command.verb, hit, command.options, 7, 0, 0).status(
         range(1, nodes + 1), 1
     )
     return replace(picture, frame=replace(picture.frame, faults=(truth,)))

@@ -107,7 +107,7 @@ class ActiveFault:
         # The key None holds the direct count. Other keys hold the totals that others report, such as gateways.
         self.strikes[None] = self.strikes.get(None, 0) + times
 
-    def truth(self, members: Sequence[int], now: int) -> FaultTruth:
+    def status(self, members: Sequence[int], now: int) -> FaultTruth:
         """Return the fault's status at `now` (monotonic ns), as the dashboard and reports show it."""
         is_active = self.ended_unix_ms is None
         rules = [rule for rule in self.rules(members) if rule.is_on(now)] if is_active else []

@@ -276,12 +276,12 @@ PACKETS_IN: Final = Column("in/s", "packets that it received in the last second"
 DROPPED: Final = Column("dropped/s", "packets that it sent, and that did not arrive", _packets_reader(lambda rates: rates.dropped_per_s))
 REGION: Final = Column("region", "where its emulated machine is", header="REGION")
 DISK_USE: Final = Column("disk %", "how much of the time its emulated disk works or syncs", _busy_percent_reader("disk"), "DISK%")
-CARD_USE: Final = Column("NIC %", "how busy its NIC is, in the busier direction", _busy_percent_reader("sent", "received"), "NIC%")
+NIC_USE: Final = Column("NIC %", "how busy its NIC is, in the busier direction", _busy_percent_reader("sent", "received"), "NIC%")
 OF_TRAFFIC: Final = OPERATIONS, ERRORS, LATENCY, WAITING, PACKETS_OUT, PACKETS_IN, DROPPED
 
 COLUMNS: Final = (
     NODE, PART, ROLE, PROCESS, PID, TERM, VOTE, LAST, COMMIT, APPLIED, BEHIND, TIME_BEHIND, WAL_RATE, PER_FSYNC, FSYNCS,
-    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, *OF_TRAFFIC, REGION, DISK_USE, CARD_USE, DISK_RATE, FSYNC_MEDIAN,
+    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, *OF_TRAFFIC, REGION, DISK_USE, NIC_USE, DISK_RATE, FSYNC_MEDIAN,
     BYTES_PER_FSYNC, UNSYNCED,
 )
 """The last four are those of a server or program whose files are watched."""

@@ -43,12 +43,12 @@ from node.console import shortened
 
 _NUMBERS: Final = (
     declared.TERM, declared.COMMIT, declared.APPLIED, declared.BEHIND, declared.FSYNCS, declared.PER_FSYNC,
-    declared.WAL_RATE, declared.DISK_USE, declared.CARD_USE, declared.CPU, declared.MEMORY, declared.PID,
+    declared.WAL_RATE, declared.DISK_USE, declared.NIC_USE, declared.CPU, declared.MEMORY, declared.PID,
 )  # fmt: skip
 _OF_GROUP: Final = _NUMBERS[:4]
 _FIRST_TO_GO: Final = (
     declared.APPLIED, declared.MEMORY, declared.PID, declared.CPU, declared.FSYNCS, declared.PER_FSYNC, declared.WAL_RATE,
-    declared.DISK_USE, declared.CARD_USE,
+    declared.DISK_USE, declared.NIC_USE,
 )  # fmt: skip
 """A narrow terminal does not show these columns, in this order."""
 
@@ -304,7 +304,7 @@ def _absent_columns(frame: ClusterFrame) -> set[Column]:
         declared.PART: has_parts(frame),
         declared.REGION: bool(hardware.regions),
         declared.DISK_USE: any(hardware.disks.values()),
-        declared.CARD_USE: any(hardware.cards.values()),
+        declared.NIC_USE: any(hardware.cards.values()),
     }
     if frame.kind.is_polled:  # a real server
         has_writes = reports_wal(frame) or frame.has_watched_disks

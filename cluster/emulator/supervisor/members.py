@@ -1,7 +1,7 @@
 """Adds, promotes, removes and replaces the nodes of a running cluster.
 
-Theory of operation. `CLUSTER.json` holds the *wish*: which nodes there are, and which of them shall leave. `step`
-compares the wish with what the Raft groups report, and repeats it to the nodes until every group has the wanted
+Theory of operation. `CLUSTER.json` holds the *target*: which nodes there are, and which of them shall leave. `step`
+compares the target with what the Raft groups report, and repeats it to the nodes until every group has the wanted
 voters. The change is then *settled*. Repeating is necessary: a group's leader may change at any time, and the
 supervisor may restart halfway. Raft takes the steps (`node.raft.types.Membership`): a new node gets the log first,
 then joint consensus changes the voters. A *row* is one node's status of one group; *logs* are the distributed logs.
@@ -19,7 +19,7 @@ already has the group's log and refuses an empty one. The supervisor knows of a 
 * or because the catalog named it before the change (`_has_applied`),
 * or because a node stores it (`_sees_all_groups`). Earlier releases began all groups at the first change.
 
-Permanent learners are a part of the same wish. A group for logs begins without them, and gets them as a change. A
+Permanent learners are a part of the same target. A group for logs begins without them, and gets them as a change. A
 promotion only moves a node to the wanted voters, so Raft waits for it as for any new node.
 
 A number is never used again. So a replaced node can never vote as the one that took its place, whatever
@@ -216,7 +216,7 @@ class Members:
     def _change(
         self, joining: Joining, leaving: tuple[int, ...], step: str = ""
     ) -> tuple[int, ...]:
-        """Check a change, store it as the new wish, and start the new nodes. Return their numbers.
+        """Check a change, store it as the new target, and start the new nodes. Return their numbers.
 
         The method `step` then carries the change out. For the parameter `step`, see `change`.
         """
@@ -297,7 +297,7 @@ class Members:
                 )
             yield
 
-    # --- the wish ---------------------------------------------------------------------
+    # --- the target ---------------------------------------------------------------------
 
     @property
     def wanted(self) -> tuple[int, ...]:
@@ -310,7 +310,7 @@ class Members:
         return self.spec.last_voters or tuple(range(1, self.spec.nodes + 1))
 
     def step(self) -> None:
-        """Advance the membership change: repeat the wish to the nodes, or finish once all groups have adopted it.
+        """Advance the membership change: repeat the target to the nodes, or finish once all groups have adopted it.
 
         Also give new groups for logs their first voters. Called once per turn of the supervisor's loop.
         """
@@ -343,16 +343,16 @@ class Members:
         ):
             self._finish()
         else:
-            wish = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
+            target = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
             if learners:
-                wish["learners"] = list(learners)
+                target["learners"] = list(learners)
             processes = self._operations.processes.items()
             if down := [
                 node for node, process in processes if process.state is not ProcessState.RUNNING
             ]:
-                wish["down"] = down
+                target["down"] = down
             for node in sorted(answering):
-                observer.tell(node, "members", wish)
+                observer.tell(node, "members", target)
         observer.poll()
 
     def _begin_groups(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> None:

@@ -192,7 +192,7 @@ class Operations:
         incarnation = process.starts
         process.kill()
         yield from until(
-            lambda: not process.lives(incarnation),
+            lambda: not process.is_alive_as(incarnation),
             KILL_TIMEOUT_S,
             f"{self.spec.names(node)} did not exit",
         )
@@ -210,9 +210,9 @@ class Operations:
         if self.spec.hardware and self.spec.kind.runs_raft and not self.events.is_shutting_down:
             timeout_ms += EMULATED_DRAIN_NS_MAX // 1_000_000
         deadline = time.monotonic() + timeout_ms / 1000
-        while process.lives(incarnation) and time.monotonic() < deadline:
+        while process.is_alive_as(incarnation) and time.monotonic() < deadline:
             yield
-        if process.lives(incarnation):
+        if process.is_alive_as(incarnation):
             text = f"{self.spec.names(node)} did not stop within {timeout_ms} ms: SIGKILL"
             self.events.add("forced", text, cause="system", node=node)
             yield from self.kill(node)
@@ -291,7 +291,7 @@ class Operations:
         cause = process.cause
         text = f"{self.spec.names(process.node)} {state.value} ({exited})"
         if state is ProcessState.CRASHED:
-            last_log_line = process.truth().last_log[-1:]
+            last_log_line = process.status().last_log[-1:]
             text += f": {last_log_line[0]}" if last_log_line else ""
         text += f"; {remark}" if remark else ""
         process.log.note(f"raftdeck: {text}")
@@ -382,7 +382,7 @@ class Operations:
         process = self.processes[node]
 
         def reached() -> bool:
-            self.observer.look()  # updates `process.state`
+            self.observer.check_processes()  # updates `process.state`
             return process.state is state or not process.alive
 
         yield from until(
@@ -446,7 +446,7 @@ class Operations:
         release_at = time.monotonic() + RELEASE_S
         try:
             while time.monotonic() < deadline:
-                if not process.lives(incarnation):
+                if not process.is_alive_as(incarnation):
                     text = f"{self.spec.names(node)} ended before it answered: {process.exited}"
                     raise OperationFailedError(text)
                 if request_id is None:  # not sent yet

@@ -43,7 +43,7 @@ class OwnLoad:
         """The epoch of the newest audit."""
         self._terms: dict[int, int] = {}
         """The highest term of a leader so far, by group."""
-        self._lives = (0, 0)
+        self._restarts_and_ends = (0, 0)
         """How many processes of nodes have restarted, and how many have ended. A new node loses nothing."""
         self._was_at_risk = False
         """Whether syncs were off, or a disk faked them, at the last report."""
@@ -131,20 +131,20 @@ class OwnLoad:
     def _advance_epoch(self, knobs: Knobs) -> None:
         """Begin a new epoch if a node has restarted or ended, or a group has a leader in a new term."""
         processes = self._operations.processes
-        before = (self._lives, dict(self._terms))
+        before = (self._restarts_and_ends, dict(self._terms))
         started = sum(process.starts for process in processes.values())
         ended = started - sum(process.alive for process in processes.values())
         # Another process has ended since the last call, and there are acknowledged writes that it could have lost.
-        if ended > self._lives[1] and self._acked:
+        if ended > self._restarts_and_ends[1] and self._acked:
             self._may_have_lost |= self._was_at_risk or not knobs.is_durable
             self._owes_verdict = True
         # The first start of each node is no restart.
-        self._lives = started - len(processes), ended
+        self._restarts_and_ends = started - len(processes), ended
         for node in processes:
             for row in self._operations.observer.groups_of(node):
                 if row.role == "leader" and row.group < self._operations.spec.groups:
                     self._terms[row.group] = max(row.term, self._terms.get(row.group, 0))
-        self.epoch += before != (self._lives, self._terms)
+        self.epoch += before != (self._restarts_and_ends, self._terms)
 
     def _take_audit(self, audit: Audit) -> None:
         """Add an audit to the totals, and report its result as an event."""

@@ -140,7 +140,7 @@ class Tuning:
         self._are_limits_lifted = False
         self._has_unsynced = not self._knobs.is_durable
         """Whether a power cut may take acknowledged writes."""
-        self._lives: dict[int, int] = {}
+        self._incarnations: dict[int, int] = {}
         """How often each node had started when syncs were switched off."""
         self._securing: Operation | None = None
         """After syncs are switched on again, waits until a quorum has the earlier writes."""
@@ -465,7 +465,7 @@ class Tuning:
             process.home.configure(self.settings)
         if not (after.is_durable or self._has_unsynced):  # syncs have just been switched off
             self._has_unsynced = True
-            self._lives = {
+            self._incarnations = {
                 node: process.starts for node, process in self._operations.processes.items()
             }
         if after.load:
@@ -500,7 +500,7 @@ class Tuning:
         """
         processes = self._operations.processes
         deadline = time.monotonic() + DELIVERY_TIMEOUT_S
-        self._operations.observer.look()  # a node may have thawed since the last check
+        self._operations.observer.check_processes()  # a node may have thawed since the last check
         self._deliveries = {node: self._deliver(node, after_s) for node in processes}
         self._refusals.clear()
         self._syncing.clear()
@@ -535,7 +535,7 @@ class Tuning:
         incarnation = process.starts
         spec = self._operations.spec
         request = {"wal": asdict(spec.wal), "compression": spec.compression, **self._live_settings}
-        while process.lives(incarnation):
+        while process.is_alive_as(incarnation):
             if process.state is not ProcessState.FROZEN:
                 try:
                     # The node answers False while it still syncs earlier writes.
@@ -621,7 +621,7 @@ class Tuning:
         """Tell whether a node may have lost unsynced writes: it is dead, or has restarted since syncs went off."""
         start_counts = (
             # A node that joined later is compared with its first start.
-            (process.starts, self._lives.get(node, 1))
+            (process.starts, self._incarnations.get(node, 1))
             for node, process in self._operations.processes.items()
         )
         has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)

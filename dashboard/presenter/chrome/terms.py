@@ -9,10 +9,10 @@ from typing import Final, NamedTuple
 
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.status.columns import (
-    CARD_USE,
     COLUMNS,
     DISK_RATE,
     DISK_USE,
+    NIC_USE,
     PER_FSYNC,
     PID,
     WAL_RATE,
@@ -44,7 +44,7 @@ class Term(NamedTuple):
         return re.compile("|".join(forms), re.MULTILINE)
 
 
-SHORT_TITLES: Final = {PER_FSYNC: "ent/fsync", DISK_USE: "disk%", CARD_USE: "NIC%"}
+SHORT_TITLES: Final = {PER_FSYNC: "ent/fsync", DISK_USE: "disk%", NIC_USE: "NIC%"}
 """For the columns of a narrow table."""
 
 # fmt: off

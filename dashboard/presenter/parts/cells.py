@@ -461,7 +461,7 @@ CELLS: Final[Mapping[Column, Callable[[NodeContext], Span]]] = {
     columns.FSYNC_TIMES: latencies, columns.TRAFFIC: traffic, columns.REPLIES: replies, columns.CPU: cpu,
     columns.MEMORY: rss, columns.TIMER: timer, columns.CLOCK: clock, columns.DISK_RATE: wal_rate,
     columns.FSYNC_MEDIAN: median_sync, columns.BYTES_PER_FSYNC: bytes_per_fsync, columns.UNSYNCED: unsynced,
-    **{column: partial(_traffic_cell, column) for column in (*columns.OF_TRAFFIC, columns.DISK_USE, columns.CARD_USE)},
+    **{column: partial(_traffic_cell, column) for column in (*columns.OF_TRAFFIC, columns.DISK_USE, columns.NIC_USE)},
     columns.REGION: region,
 }  # fmt: skip
 """How the screens draw each declared column."""

@@ -274,7 +274,7 @@ class _ApiGateways:
 
     def _check(self, gateway: _Gateway, process: _Process, ready: Container[object]) -> None:
         """Read a process's receipts, and kill it if its node has ended. Once it is reaped, report any unexpected end."""
-        is_wanted = gateway.node.lives(process.incarnation)
+        is_wanted = gateway.node.is_alive_as(process.incarnation)
         if not is_wanted and not process.is_killed:
             process.kill()
         process.receive(ready)

@@ -256,7 +256,7 @@ class NodeProcess:
         """Return the lowest limit that an active fault has set for the resource `kind`; None if there is none."""
         return min(self._limits.get(kind, {}).values(), default=None)
 
-    def lives(self, incarnation: int) -> bool:
+    def is_alive_as(self, incarnation: int) -> bool:
         """Tell whether the process with this number (see `starts`) still exists."""
         return self.alive and self._starts == incarnation
 
@@ -391,7 +391,7 @@ class NodeProcess:
         if cause != "user" or state not in (ProcessState.RUNNING, ProcessState.STOPPED):
             self.plan = NO_PLAN
 
-    def truth(self) -> ProcessTruth:
+    def status(self) -> ProcessTruth:
         """Return the status of the process, as `raftdeck status` and the dashboard show it."""
         exited = self._exited
         return ProcessTruth(

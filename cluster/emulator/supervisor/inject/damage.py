@@ -56,7 +56,7 @@ def damage_files(faults: Faults, fault: Running) -> Operation[None]:
     operations.damaged.update(fault.nodes)
     failure: Exception | None = None
     try:
-        yield from _strike(operations, fault)
+        yield from _damage_copies(operations, fault)
         # `--for` counts from now, when the damage is done.
         fault.last_from(time.monotonic_ns())
         yield from fault.hold()
@@ -65,12 +65,12 @@ def damage_files(faults: Faults, fault: Running) -> Operation[None]:
     for node in fault.nodes:
         yield from in_thread(put_back, operations.spec.node_dir(node))
     operations.damaged.difference_update(fault.nodes)
-    yield from faults.revive(fault, faults.lives(fault))
+    yield from faults.revive(fault, faults.incarnations(fault))
     if failure is not None:
         raise failure
 
 
-def _strike(operations: Operations, fault: Running) -> Operation[None]:
+def _damage_copies(operations: Operations, fault: Running) -> Operation[None]:
     """Stop the nodes, replace each directory with a damaged copy, and try to start the nodes from these copies."""
     kind = fault.verb.word
     directories = [operations.spec.node_dir(node) for node in fault.nodes]
@@ -252,7 +252,7 @@ def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
 
     `end` is the position up to which the log is durable.
     """
-    if kind in _WHOLE:  # the way in which `_strike` made the copy is already the damage
+    if kind in _WHOLE:  # the way in which `_damage_copies` made the copy is already the damage
         return f"its directory {_WHOLE[kind]}"
     path = directory / "wal" / segment_name(number_of_position(end))
     size = offset_of_position(end)

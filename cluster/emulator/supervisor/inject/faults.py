@@ -9,7 +9,7 @@ answered then. It is *over* when it has expired or was healed, and has *ended* w
 
 A *strike* is one occasion on which a fault took effect. The *proof* is the text that reports the strikes, such as
 "messages hit: 12". A *rule* tells the nodes or gateways what to do to some links, clocks or requests. A *declared*
-fault consists of commands from a real server's recipe. A *life* is one process of a node, numbered by its starts.
+fault consists of commands from a real server's recipe. An *incarnation* is one process of a node, numbered by its starts.
 """
 
 import contextlib
@@ -184,7 +184,7 @@ class Faults:
 
     def standing(self) -> tuple[FaultTruth, ...]:
         """Return the status of each fault that is in effect and has not ended."""
-        return tuple(self._truth(fault) for fault, _ in self._running.values() if fault.stands)
+        return tuple(self._status(fault) for fault, _ in self._running.values() if fault.stands)
 
     def known(self, since: int) -> list[FaultTruth]:
         """Return the standing faults, and those that ended at or after `since` (Unix ms)."""
@@ -194,7 +194,7 @@ class Faults:
 
     def begun(self, since: int) -> list[FaultTruth]:
         """Return the faults of `known`, and also those that are still being injected, which may affect some nodes."""
-        starting = (self._truth(fault) for fault, _ in self._running.values() if not fault.stands)
+        starting = (self._status(fault) for fault, _ in self._running.values() if not fault.stands)
         return [*self.known(since), *starting]
 
     @property
@@ -218,7 +218,7 @@ class Faults:
             raise fault.error
         # A client fault that has already ended answers with its proof, which includes the notes.
         if fault.verb.group == "client" and fault.ended_unix_ms is not None:
-            return [self._truth(fault).proof], fault.number
+            return [self._status(fault).proof], fault.number
         return list(fault.notes), fault.number
 
     def begin(self, injection: Injection, procedure_of: ProcedureChoice) -> Running:
@@ -313,7 +313,7 @@ class Faults:
             fault.notes.append(str(fault.error))
         # A fault that never took effect is not kept.
         if fault.stands or fault.strikes:
-            self._ended.append(self._truth(fault))
+            self._ended.append(self._status(fault))
 
     def heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation[list[str]]:
         """End the faults on these nodes that `verb` undoes, and return a line for each.
@@ -352,13 +352,13 @@ class Faults:
                     " waits for the nodes; see: raftdeck status"
                 )
             yield
-        return [str(self._truth(fault)) for fault in ending]
+        return [str(self._status(fault)) for fault in ending]
 
-    def _truth(self, fault: Running) -> FaultTruth:
+    def _status(self, fault: Running) -> FaultTruth:
         """Return a fault's current status, with the gateways' newest counts and the injector's additions."""
         fault.read_tally()
         self._injector.amend(fault)
-        return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
+        return fault.status(tuple(self.operations.processes), time.monotonic_ns())
 
     # --- for the procedures ----------------------------------------------------------------
 
@@ -367,7 +367,7 @@ class Faults:
         return [other for other, _ in self._running.values() if other.number < fault.number]
 
     def count(self, fault: Running) -> None:
-        """Update a fault's strikes from the nodes' statuses. Each life counts from 0, so it has its own entry."""
+        """Update a fault's strikes from the nodes' statuses. Each incarnation counts from 0, so it has its own entry."""
         for snapshot in self.operations.observer.snapshots():
             for number, strikes in snapshot.strikes:
                 if number == fault.number:
@@ -376,13 +376,13 @@ class Faults:
     def announced(self, fault: Running, procedure: Operation) -> Operation:
         """Run a procedure, with one event at the fault's start, and one at its end that reports its effect."""
         events = self.operations.events
-        text = self._truth(fault).text
+        text = self._status(fault).text
         events.add("fault", text, cause="user", node=fault.nodes[0])
         try:
             yield from procedure
         finally:
             self.count(fault)
-            proof = self._truth(fault).proof
+            proof = self._status(fault).proof
             events.add("healed", f"over: {text}", cause="system", effect=proof)
 
     def publish_rules(self, changed: Running) -> Operation:
@@ -394,7 +394,7 @@ class Faults:
         faults = [fault for fault, _ in self._running.values() if not fault.is_over]
         rules = [rule for fault in faults for rule in fault.rules(members)]
         if changed.is_over:  # the catch-up of the affected nodes is timed from now
-            link_ends = {node for link in self._truth(changed).links for node in link}
+            link_ends = {node for link in self._status(changed).links for node in link}
             ended_ns = min(time.monotonic_ns(), changed.until_ns)
             self.operations.observer.returns.healed({*changed.nodes, *link_ends}, ended_ns)
         if rules != self._rules:
@@ -445,23 +445,23 @@ class Faults:
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
         )
 
-    def lives(self, fault: Running) -> dict[int, int]:
+    def incarnations(self, fault: Running) -> dict[int, int]:
         """Return the start count of each node of a fault. A later comparison shows whether the node was restarted."""
         processes = self.operations.processes
         return {node: processes[node].starts for node in fault.nodes if node in processes}
 
-    def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
-        """Start the dead nodes among `lives`, which is an earlier result of the method `lives`.
+    def revive(self, fault: Running, incarnations: Mapping[int, int]) -> Operation:
+        """Start the dead nodes among `incarnations`, which is an earlier result of the method `incarnations`.
 
         Skip a node that has been restarted since then, has left the cluster, or has files that a fault has damaged.
         """
         operations = self.operations
         # A node must not start while a power cut still changes its files.
-        while any(node in self._cutting for node in lives):
+        while any(node in self._cutting for node in incarnations):
             yield
         down = [
             node
-            for node, _ in lives.items() & self.lives(fault).items()
+            for node, _ in incarnations.items() & self.incarnations(fault).items()
             if not operations.processes[node].alive and node not in operations.damaged
         ]
         with contextlib.suppress(CommandError):  # the node's own event says why it does not start

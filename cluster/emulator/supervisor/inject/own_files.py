@@ -55,7 +55,7 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
     # The reasons why some changes counted as stored without a sync, so that the cut could not lose them.
     missed = tuple(map(str, traced.untested))
     is_used = traced.operations or any(lost) or missed or has_used_wal(node_dir)
-    truth = CutTruth(
+    outcome = CutTruth(
         node=node,
         lost_bytes=lost.size,
         lost_names=lost.names,
@@ -63,7 +63,7 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
         missed=missed,
         lost_files=tuple(lost_files),
     )
-    return truth, "; ".join([str(lost), *missed])
+    return outcome, "; ".join([str(lost), *missed])
 
 
 def has_used_wal(node_dir: Path) -> bool:

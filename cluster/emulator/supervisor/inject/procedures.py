@@ -7,7 +7,7 @@ unsynced changes afterwards, on a thread (`cluster.external.tracer.host_disk`).
 
 A *strike* is one occasion on which a fault took effect, and `fault.struck` counts it. The *proof* is the text that
 reports the strikes and notes. A fault *stands* once it is in effect; `fault.hold` marks that, and waits until the
-fault is over. `lives` maps each node to its start count, so a changed count means that the node was restarted.
+fault is over. `incarnations` maps each node to its start count, so a changed count means that the node was restarted.
 *Own files* are those that a real server or a user's program stores in its own format. A *cut* is a power cut.
 """
 
@@ -62,7 +62,7 @@ _SHORTAGES: Final = ("MemoryError", "allocate memory", "OUT OF MEMORY", "open fi
 def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
     """Return the processes of a fault's nodes, except nodes that have left the cluster or have damaged files."""
     operations = faults.operations
-    nodes = [node for node in faults.lives(fault) if node not in operations.damaged]
+    nodes = [node for node in faults.incarnations(fault) if node not in operations.damaged]
     return [operations.processes[node] for node in nodes]
 
 
@@ -79,34 +79,40 @@ def _once(fault: Running, operation: Operation) -> Operation[None]:
 def _kill(faults: Faults, fault: Running) -> Operation[None]:
     """Kill the nodes with SIGKILL, and start them again when the fault is over."""
     operations = faults.operations
-    lives = faults.lives(fault)
+    incarnations = faults.incarnations(fault)
     yield from _once(fault, operations.on_each(operations.kill, fault.nodes))
-    yield from _start_when_over(faults, fault, lives)
+    yield from _start_when_over(faults, fault, incarnations)
 
 
 def _stop(faults: Faults, fault: Running) -> Operation[None]:
     """Stop the nodes cleanly, and start them again when the fault is over."""
-    lives = faults.lives(fault)
+    incarnations = faults.incarnations(fault)
     yield from _once(fault, faults.operations.stop_each(fault.nodes))
-    yield from _start_when_over(faults, fault, lives)
+    yield from _start_when_over(faults, fault, incarnations)
 
 
 def _cut_power(faults: Faults, fault: Running) -> Operation[None]:
     """Cut the power of the nodes, so that they lose unsynced data, and start them again when the fault is over."""
-    lives = faults.lives(fault)
+    incarnations = faults.incarnations(fault)
     args = _disk_request(faults, fault)
-    living = {node: life for node, life in lives.items() if faults.operations.processes[node].alive}
-    fault.notes += yield from together([_cut(faults, fault, node, args) for node in lives])
-    fault.struck(len(lives))
+    living = {
+        node: incarnation
+        for node, incarnation in incarnations.items()
+        if faults.operations.processes[node].alive
+    }
+    fault.notes += yield from together([_cut(faults, fault, node, args) for node in incarnations])
+    fault.struck(len(incarnations))
     # Restart only the nodes that this fault has ended, if there are any: another fault may keep the rest down.
-    yield from _start_when_over(faults, fault, living or lives)
+    yield from _start_when_over(faults, fault, living or incarnations)
 
 
-def _start_when_over(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
+def _start_when_over(
+    faults: Faults, fault: Running, incarnations: Mapping[int, int]
+) -> Operation[None]:
     """Keep the nodes down until the fault is over, then start them. End early if all were restarted by others."""
     fault.last_from(time.monotonic_ns())  # `--for` counts from now, when the nodes are down
-    yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
-    yield from faults.revive(fault, lives)
+    yield from fault.hold(lambda: not incarnations.items() & faults.incarnations(fault).items())
+    yield from faults.revive(fault, incarnations)
 
 
 def _restart(faults: Faults, fault: Running) -> Operation:
@@ -169,13 +175,13 @@ def _crashloop(faults: Faults, fault: Running) -> Operation[None]:
     """Kill and restart the running nodes until the fault is over, with random pauses of `every_ms` on average."""
     draws = Stream(fault.seed, "crashloop")
     while not fault.is_over:
-        lives = {
+        incarnations = {
             process.node: process.starts for process in _processes(faults, fault) if process.alive
         }
-        yield from faults.operations.on_each(faults.operations.kill, list(lives))
-        fault.struck(len(lives))
+        yield from faults.operations.on_each(faults.operations.kill, list(incarnations))
+        fault.struck(len(incarnations))
         fault.stands = True
-        yield from faults.revive(fault, lives)
+        yield from faults.revive(fault, incarnations)
         yield from fault.pause(draws.below(2 * fault.option("every_ms")) / 1000)
 
 
@@ -185,16 +191,18 @@ def _shortage(faults: Faults, fault: Running) -> Operation[None]:
     One strike is counted for each node that crashes or reports the shortage. Crashed nodes restart at the end.
     """
     kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
-    lives = faults.lives(fault)
+    incarnations = faults.incarnations(fault)
     processes = _processes(faults, fault)
     old_output = {process: process.log.last_lines(LAST_LINES) for process in processes}
     for process in processes:
         # The limit is 16 and not 0, because `poll` needs a limit above the number of descriptors that it waits for.
         process.limit(kind, fault.number, 16)
     # Read the output at each step, until the fault is over or all its nodes have been restarted.
-    for _ in fault.hold(lambda: not lives.items() & faults.lives(fault).items()):
+    for _ in fault.hold(lambda: not incarnations.items() & faults.incarnations(fault).items()):
         yield
-        for process in [process for process in old_output if process.starts == lives[process.node]]:
+        for process in [
+            process for process in old_output if process.starts == incarnations[process.node]
+        ]:
             new_lines = [
                 line
                 for line in process.log.last_lines(LAST_LINES)
@@ -208,19 +216,21 @@ def _shortage(faults: Faults, fault: Running) -> Operation[None]:
                     f"{fault.names(process.node)}: {complaints[-1] if complaints else process.exited}"
                 )
     for process in processes:
-        if process.lives(lives[process.node]):
+        if process.is_alive_as(incarnations[process.node]):
             process.limit(kind, fault.number, None)  # lift the limit
-    yield from _revive_crashed(faults, fault, lives)
+    yield from _revive_crashed(faults, fault, incarnations)
 
 
-def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation[None]:
+def _revive_crashed(
+    faults: Faults, fault: Running, incarnations: Mapping[int, int]
+) -> Operation[None]:
     """Start the fault's nodes that have crashed. Nodes that were killed or stopped stay down."""
     crashed = [
         process.node
         for process in _processes(faults, fault)
         if process.state is ProcessState.CRASHED
     ]
-    yield from faults.revive(fault, {node: lives[node] for node in crashed})
+    yield from faults.revive(fault, {node: incarnations[node] for node in crashed})
 
 
 # --- links and clocks -------------------------------------------------------------------
@@ -306,7 +316,7 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
     args = _disk_request(faults, fault)
     if is_set_by_restart := bool(fault.given.get("restart")):
         yield from together([_restart_with(faults, node, args) for node in fault.nodes])
-    lives = faults.lives(fault)
+    incarnations = faults.incarnations(fault)
     living = _processes(faults, fault)
     awaiting_cut: list[int] = []
 
@@ -314,7 +324,9 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
         """Record and drop the processes that have ended, and tell whether the fault has nothing left to wait for."""
         # A process that this fault has ended cannot report the strike, but its output names the fault.
         # The end of another fault may already have restarted the node.
-        for process in [process for process in living if not process.lives(lives[process.node])]:
+        for process in [
+            process for process in living if not process.is_alive_as(incarnations[process.node])
+        ]:
             living.remove(process)
             lines = process.log.last_lines(LAST_LINES)
             if any(line.endswith(f"(fault {fault.number})") for line in lines):
@@ -325,7 +337,9 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
                     fault.notes.append("it was started again before its power could be cut")
                 elif fault.given.get("effect") == "powercut":
                     awaiting_cut.append(process.node)
-        awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
+        awaits_restart = (
+            "for_ms" in fault.given and incarnations.items() & faults.incarnations(fault).items()
+        )
         return not living and not awaits_restart
 
     def inject(process: NodeProcess) -> Operation[None]:
@@ -338,7 +352,7 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
                 )
         except CommandError:
             # If the process has ended, the fault may have killed it before it could answer. That is no error.
-            if process.lives(lives[process.node]):
+            if process.is_alive_as(incarnations[process.node]):
                 raise
 
     def heal() -> Operation:
@@ -365,7 +379,7 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
     is_gone()  # records the processes that have ended since the last check
     yield from cut_power()
     if "for_ms" in fault.given:
-        yield from _revive_crashed(faults, fault, lives)
+        yield from _revive_crashed(faults, fault, incarnations)
 
 
 def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation[None]:
@@ -429,8 +443,8 @@ def _cut_files(
         return []
     # `torn` loses a random part of the unsynced changes. Without a seed, all of them are lost.
     seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
-    truth, text = yield from in_thread(cut_own_files, node, directory, seed)
-    fault.own_files.append(truth)
+    outcome, text = yield from in_thread(cut_own_files, node, directory, seed)
+    fault.own_files.append(outcome)
     return [f"own files: {text}"]
 
 
@@ -443,14 +457,14 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
     began = time.monotonic()
     if not process.alive:
         return "already down"
-    life = process.starts
+    incarnation = process.starts
     is_killed = False
     process.expect_end()
     # Kill a starting node at once. Waiting for its next write would delay the cut until after its recovery.
     is_urgent = operations.is_starting(node) and args["kind"] == "powercut"
     if process.state is ProcessState.RUNNING and not is_urgent:
         operations.observer.tell(node, "fault", args)
-    while process.lives(life):
+    while process.is_alive_as(incarnation):
         waited_s = time.monotonic() - began
         if waited_s > END_TIMEOUT_S:
             raise UnfitEnvironmentError(

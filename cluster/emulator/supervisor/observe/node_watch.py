@@ -205,7 +205,7 @@ class NodeWatch:
             shown = [seen for seen in self._history if seen.at_s <= as_of_s] or self._history
             return NodeFrame(
                 process.node,
-                process.truth(),
+                process.status(),
                 snapshot=shown[-1].snapshot,
                 snapshot_age_ms=int((now_s - shown[-1].at_s) * 1000),
                 rates=rates_of(shown) if self.is_running else None,
@@ -215,10 +215,10 @@ class NodeWatch:
             )
         last = self._last_status
         if last is None:
-            return NodeFrame(process.node, process.truth(), way_back=catch_up)
+            return NodeFrame(process.node, process.status(), way_back=catch_up)
         return NodeFrame(
             process.node,
-            process.truth(),
+            process.status(),
             last_groups=last.groups,
             last_known=last.server.known if last.server else None,
             last_snapshot=replace(last, groups=(), links=()),

@@ -128,7 +128,7 @@ class Observer:
         self._calls.forget(node)
         self._reporter.forget_process(node)
 
-    def look(self) -> None:
+    def check_processes(self) -> None:
         """Check every process, and report those that have frozen or thawed."""
         self._processes_checked_s = time.monotonic()
         for node, watch in self._watches.items():
@@ -190,14 +190,14 @@ class Observer:
         """
         fresh_since_s = max(since_s, time.monotonic() - REPEAT_S)
         if self._processes_checked_s < fresh_since_s:
-            self.look()
+            self.check_processes()
         for watch in self._watches.values():
             if not watch.answered_since(fresh_since_s):
                 watch.request_status()
 
     def poll_status(self, interval_ns: int) -> None:
         """Check every process, and make sure that every node sends its status at each multiple of `interval_ns`."""
-        self.look()
+        self.check_processes()
         now_ns = time.monotonic_ns()
         self._instant_ns = now_ns // interval_ns * interval_ns
         for watch in self._watches.values():

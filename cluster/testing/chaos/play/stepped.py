@@ -93,11 +93,11 @@ class SteppedSystem(ABC):
 
     def faults(self) -> list[FaultTruth]:
         """See `LocalCluster.faults`."""
-        return [fault.truth((), self.now_ns()) for fault in self._faults]
+        return [fault.status((), self.now_ns()) for fault in self._faults]
 
     def standing(self) -> tuple[FaultTruth, ...]:
         """Return the faults that have not ended."""
-        return tuple(fault.truth((), self.now_ns()) for fault in self._standing())
+        return tuple(fault.status((), self.now_ns()) for fault in self._standing())
 
     def _standing(self) -> list[ActiveFault]:
         return [self._faults[number - 1] for number in self._procedures]

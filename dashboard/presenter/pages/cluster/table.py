@@ -43,17 +43,17 @@ _OF_CLIENTS: Final = {
     columns.WAITING: 8,
 }
 _OF_PACKETS: Final = {columns.PACKETS_OUT: 8, columns.PACKETS_IN: 7, columns.DROPPED: 10}
-_OF_DEVICES: Final = {columns.DISK_USE: 6, columns.CARD_USE: 5}
+_OF_DEVICES: Final = {columns.DISK_USE: 6, columns.NIC_USE: 5}
 _SPARE: Final = (
     columns.FSYNC_MEDIAN, columns.FSYNCS, columns.WAITING, columns.BEHIND, columns.UNSYNCED, columns.PACKETS_IN,
-    columns.LATENCY, columns.PACKETS_OUT, columns.CARD_USE, columns.DISK_USE, columns.DROPPED, columns.ERRORS,
+    columns.LATENCY, columns.PACKETS_OUT, columns.NIC_USE, columns.DISK_USE, columns.DROPPED, columns.ERRORS,
 )  # fmt: skip
 """On a narrow screen, the columns are dropped in this order."""
 _ROOMY: Final = {
     columns.PER_FSYNC: 15,
     columns.FSYNCS: 10,
     columns.DISK_USE: 12,
-    columns.CARD_USE: 12,
+    columns.NIC_USE: 12,
 }
 """With room, these get their whole title or a bar."""
 _LASTING: Final = frozenset((*_OF_CLIENTS, *_PROGRESS, columns.REPLIES))
@@ -106,7 +106,7 @@ def _available_columns(frame: ClusterFrame, group: int) -> dict[Column, int]:
         if any(frame.hardware.disks.values()):
             shown[columns.DISK_USE] = _OF_DEVICES[columns.DISK_USE]
         if any(frame.hardware.cards.values()):
-            shown[columns.CARD_USE] = _OF_DEVICES[columns.CARD_USE]
+            shown[columns.NIC_USE] = _OF_DEVICES[columns.NIC_USE]
     return shown
 
 

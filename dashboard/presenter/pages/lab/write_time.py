@@ -19,7 +19,7 @@ from dashboard.presenter.view import Measured, Size
 LOW_ROWS: Final = 3
 TALL_MIN: Final = Size(43, 6)
 """The longest bottleneck fits into the edge, and each part has a row."""
-_LOOKS: Final = (("░", "dim"), ("█", "bar"), ("═", "mark"), ("▓", "warn"))
+_STYLES: Final = (("░", "dim"), ("█", "bar"), ("═", "mark"), ("▓", "warn"))
 """The sign and the style of each part. The signs tell them apart without colours."""
 _LEGEND_CELLS: Final = 54
 """The room for the four values. It is fixed, so that the bar keeps its length."""
@@ -98,7 +98,7 @@ def _all_parts(time: WriteTime, width: int) -> Row:
     bar_width = width - _LEGEND_CELLS - 1
     has_bar = bar_width >= _BAR_CELLS_MIN
     legend: list[Span] = []
-    for (name, ms), (sign, style) in zip(time.parts.items(), _LOOKS, strict=True):
+    for (name, ms), (sign, style) in zip(time.parts.items(), _STYLES, strict=True):
         legend += [(f" {sign} " if has_bar else " ", style), (f"{name} ", "text")]
         legend.append((milliseconds(ms), "strong"))
     if not has_bar:
@@ -106,6 +106,6 @@ def _all_parts(time: WriteTime, width: int) -> Row:
     # Round the boundaries between the parts, not their lengths, so that the lengths add up to the whole bar.
     running_ms = [0, *accumulate(time.parts.values())]
     boundaries = [round(bar_width * done / (running_ms[-1] or 1)) for done in running_ms]
-    segments = zip(_LOOKS, boundaries, boundaries[1:], strict=False)
+    segments = zip(_STYLES, boundaries, boundaries[1:], strict=False)
     bar = ((sign * (end - start), style) for (sign, style), start, end in segments)
     return (*fit([*legend, (" ms", "dim")], _LEGEND_CELLS), *bar)

@@ -113,7 +113,7 @@ def test_the_time_in_which_an_append_crosses_does_not_count():
 
 def under(command, frame):
     action, selector, options = fault_parts(command)
-    fault = ActiveFault(1, action, (int(selector[1:]),), options, 7, 0, 0).truth((1, 2, 3), 1)
+    fault = ActiveFault(1, action, (int(selector[1:]),), options, 7, 0, 0).status((1, 2, 3), 1)
     return replace(frame, faults=(fault,))
 
 
