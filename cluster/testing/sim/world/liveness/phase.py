@@ -221,7 +221,8 @@ class LivenessPhase:
         change_ends_at = world.heap.now + 2 * limit_ns  # the promise gives a change twice as long
         if not self._demand(self._awaited_requests, limit_ns):
             return False
-        return self._demand(self._awaited_change, change_ends_at - world.heap.now)
+        # A needed node that was catching up may have extended the time of the requests.
+        return self._demand(self._awaited_change, max(limit_ns, change_ends_at - world.heap.now))
 
     def _sync_ns(self, node: SimNode) -> int:
         """Return how long a node needs to store one entry of each group."""
