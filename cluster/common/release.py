@@ -18,11 +18,11 @@ def check_version(cluster: str, version: str, data_dir: str) -> None:
     """Raise `OtherVersionError` unless the supervisor of a cluster runs this version."""
     if version == VERSION:
         return
-    from cluster.common.files.known import options_to_start
+    from cluster.common.files.known import how_to_start_again
 
     raise OtherVersionError(
         f"cluster {cluster!r} runs raftdeck {version}, and this is raftdeck {VERSION}. Its data stays"
-        f" if you restart it: raftdeck down -c {cluster}; raftdeck up{options_to_start(Path(data_dir))}"
+        f" if you stop it: raftdeck down -c {cluster}; then {how_to_start_again(Path(data_dir))}"
     )
 
 

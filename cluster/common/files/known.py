@@ -53,9 +53,14 @@ def how_to_begin() -> str:
 
 def why_stopped(data_dir: Path) -> str:
     """Say why a cluster has stopped by itself, and how to start it again; empty if it has not."""
-    same = "" if _starts_by_name(data_dir) else ", with its --server or --bin"
     why = stop_reason(data_dir)
-    return why and f"{why}; start it again{same}: raftdeck up{options_to_start(data_dir)}"
+    return why and f"{why}; {how_to_start_again(data_dir)}"
+
+
+def how_to_start_again(data_dir: Path) -> str:
+    """Return the advice with the command that starts a cluster from its data."""
+    same = "" if _starts_by_name(data_dir) else ", with its --server or --bin"
+    return f"start it again{same}: raftdeck up{options_to_start(data_dir)}"
 
 
 def stop_reason(data_dir: Path) -> str:

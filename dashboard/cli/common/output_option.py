@@ -26,6 +26,8 @@ def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any
             return
         others = [value for key, value in context.params.items() if key != option.name]
         # A command that updates its output file also reads it, so that file may be an input.
+        if context.parent is not None:
+            others += context.find_root().params.values()  # such as the settings file
         inputs = () if kind.if_exists == "update" else _files_named_in(others)
         try:
             check_output(path, kind, inputs)
@@ -43,5 +45,11 @@ def _files_named_in(value: object) -> Iterator[Path]:
             yield from _files_named_in(item)
     elif isinstance(value, str | Path):
         text = str(value)
-        words = re.split(r"""[\s='"]""", text)
-        yield from (Path(name) for name in (text, *words) if os.path.isfile(name))
+        yield from (Path(name) for name in (text, *_words_of(text)) if os.path.isfile(name))
+
+
+def _words_of(command: str) -> list[str]:
+    """Return every part of a shell command that may be the name of a file, relative to the current directory."""
+    command = re.sub(r'\$\{?RAFTDECK_CWD\}?"?/', "", command)
+    quoted = [found[2] for found in re.finditer(r"""(['"])(.*?)\1""", command)]
+    return [*quoted, *re.split(r"""[\s='";&|<>()]""", command)]

@@ -11,6 +11,8 @@ from dashboard.cli.main import main
         ["test", "mine", "--junit", "mine"],
         ["crash-test", "--junit", "mine", "--", "sh", "./mine"],
         ["crash-test", "--junit", "mine", "--check", "sh 'mine'", "--", "true"],
+        ["crash-test", "--junit", "mine", "--check", "sh $RAFTDECK_CWD/mine", "--", "true"],
+        ["crash-test", "--junit", "mine", "--check", "sh <mine;true", "--", "true"],
         ["run", "--etcd", "--junit", "mine", "--", "program", "--config=mine"],
     ],
 )
@@ -20,3 +22,9 @@ def test_a_report_does_not_replace_an_input(words, tmp_path, monkeypatch, capsys
     assert main(words) == 2
     assert "is an input of this command" in " ".join(capsys.readouterr().err.split())
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("mine", "true")]
+
+
+def test_a_report_does_not_replace_the_settings_file(tmp_path):
+    (path := tmp_path / "my settings.toml").write_text("nodes = 3")
+    assert main(["--config", str(path), "crash-test", "--junit", str(path), "--", "true"]) == 2
+    assert path.read_text() == "nodes = 3"
