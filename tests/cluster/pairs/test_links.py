@@ -102,7 +102,7 @@ def check_link(ending, staying, ending_is_first):
     def settled(link):
         return [(at, sent) for at, sent in link.arrivals if at >= SETTLED_MS]
 
-    assert both.rules.hits.keys() == alone.rules.strikes.keys(), "the wrong faults strike"
+    assert both.rules.hits.keys() == alone.rules.hits.keys(), "the wrong faults strike"
     expected, got = len(settled(alone)), len(settled(both))
     assert abs(got - expected) <= expected / 4, (
         f"{got} messages arrive, and {expected} under one fault"

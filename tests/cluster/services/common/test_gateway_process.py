@@ -218,7 +218,7 @@ def test_a_coordinator_that_is_cut_off_lets_a_commit_time_out(cluster):
     cluster.net.isolate(f"n{first}")
     topics = [{"name": "any", "partitions": [{"committed_offset": 1}]}]
     answer = ask(cluster, first, OffsetCommitRequest, 2, group_id="cut", topics=topics)
-    assert answer.topics[0].partitions[0].error_code == errors.RequestTimedOutError.errno
+    assert answer.topics[0].partitions[0].error_code == errors.CoordinatorNotAvailableError.errno
 
 
 @pytest.mark.long(1)

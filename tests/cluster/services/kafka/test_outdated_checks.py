@@ -35,7 +35,7 @@ def test_deleting_a_topic_by_its_id_spares_a_later_topic_of_that_name(broker, mo
     old = Request(name=None, topic_id=topic_id(admin.create("t")))
     replaced = followed_by(topics.with_id, lambda: (admin.remove("t"), admin.create("t")))
     monkeypatch.setattr(topics, "with_id", replaced)
-    (answer,) = topics.delete(Request(topic_names=None, topics=[old]))["responses"]
+    (answer,) = broker.topic_requests.delete(Request(topic_names=None, topics=[old]))["responses"]
     assert answer["error_code"] == errors.UnknownTopicIdError.errno
     assert topic_id(admin.log("t")) != old.topic_id
 
