@@ -149,11 +149,19 @@ class Metadata:
             "error_code": _NO_LEADER.errno if leader == NO_LEADER else code,
             "partition_index": number,
             "leader_id": leader,
-            "leader_epoch": self._terms.get(self._group_of(partition), -1),
+            "leader_epoch": self._leader_epoch(partition),
             "replica_nodes": [node for node in nodes if node not in hidden],
             "isr_nodes": list(in_sync),
             "offline_replicas": offline,
         }
+
+    def _leader_epoch(self, partition: int) -> int:
+        """Return the last term that this broker has learned, or -1 for unknown.
+
+        Clients believe any leader whose epoch is unknown. So a cut-off broker says 0, which is older than every term.
+        """
+        is_cut_off = self._brokers.node in self._brokers.sessions.silent
+        return self._terms.get(self._group_of(partition), 0 if is_cut_off else -1)
 
     def _group_of(self, partition: int) -> int:
         return partition % self._topics.spec.dlog_groups

@@ -8,7 +8,7 @@ from itertools import count
 import aetcd
 import confluent_kafka as confluent
 import pytest
-from kafka.protocol.consumer import OffsetCommitRequest
+from kafka.protocol.consumer import ListOffsetsRequest, OffsetCommitRequest
 from kafka.protocol.metadata import MetadataRequest
 from raftdeck import DefiniteError, GroupConsumer
 
@@ -37,6 +37,8 @@ SERVICE_S = 4
 """Service must continue for this time after it has returned."""
 KAFKA_WAIT_S = 100
 """librdkafka waits up to 60 s for a silent broker."""
+FILLER = b"-2"
+"""The number of no round."""
 
 
 def roles_of(cluster):
@@ -135,11 +137,20 @@ def name_coordinated_by(node, prefix="name"):
     return next(x for x in names if coordinator(x, NODES, BrokerSessions(NODES)) == node)
 
 
+def flush(producer):
+    """librdkafka asks the broker that it has used last for metadata. If that one is cut off, only further traffic frees it."""
+    deadline = time.monotonic() + KAFKA_WAIT_S
+    while producer.flush(1):
+        assert time.monotonic() < deadline, "records are not delivered"
+        for partition in PARTITIONS:
+            producer.produce("log", FILLER, partition=partition)
+
+
 def exchange(producer, consumer, number):
     """Write a record to each partition, read it in the group, and commit the offsets."""
     for partition in PARTITIONS:
         producer.produce("log", b"%d" % number, partition=partition)
-    assert producer.flush(KAFKA_WAIT_S) == 0
+    flush(producer)
     offsets, deadline = {}, time.monotonic() + KAFKA_WAIT_S
     while len(offsets) < len(PARTITIONS):
         assert time.monotonic() < deadline, f"only partitions {list(offsets)} were read"
@@ -262,3 +273,22 @@ def test_a_topic_that_is_created_while_a_link_is_cut_is_served(home):
         with kafka_clients(cluster, "group", servers) as clients:
             for number in rounds():
                 exchange(*clients, number)
+
+
+def test_a_cut_off_broker_that_was_never_asked_gives_an_epoch_that_clients_know_to_be_old(home):
+    def epochs():
+        (topic,) = ask(cluster, roles["peer"], MetadataRequest, 9, topics=[{"name": "log"}]).topics
+        return {x.leader_epoch for x in topic.partitions}
+
+    settings = {"kafka": True, "kafka_port": 0, "realistic": False}
+    with launched(home, dlog_groups=3, **settings) as (cluster, admin):
+        admin.create("log", len(PARTITIONS))
+        partition = settled_leaders(cluster, admin, "log").index(
+            (roles := roles_of(cluster))["peer"]
+        )
+        offsets = [{"name": "log", "partitions": [{"partition_index": partition, "timestamp": -1}]}]
+        ask(cluster, roles["peer"], ListOffsetsRequest, 1, topics=offsets)  # it reads the catalog
+        inject(cluster, "cut", roles)
+        cluster.wait_for(lambda frame: roles["peer"] in frame.late_brokers(), WAIT_S)
+        cluster.wait_for(lambda frame: roles["peer"] not in frame.brokers.registered, WAIT_S)
+        assert epochs() == {0}
