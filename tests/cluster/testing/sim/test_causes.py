@@ -14,7 +14,7 @@ import pytest
 from cluster.common.exits import Exit
 from cluster.external.maelstrom.journal import Sent, Step
 from cluster.testing.check.finding import Finding, Verdict
-from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
+from cluster.testing.sim.campaigns.interrupt import deferred_interrupt, is_interrupted
 from cluster.testing.sim.campaigns.parallel import CHUNK, Task, run_task
 from cluster.testing.sim.campaigns.programs import GuestProfile
 from cluster.testing.sim.campaigns.shrink import Search
@@ -164,7 +164,8 @@ def test_ctrl_c_returns_the_seeds_so_far_and_is_no_pass(jobs):
     task = Task(1, 10**9, GuestProfile(command_for(words), words, "echo", {"rate": 1}, 1, ()))
 
     def press(total, _):
-        if total.seeds == CHUNK:
+        # Once only: an interrupted worker may return no seed, and a second Ctrl-C is raised at once.
+        if total.seeds == CHUNK and not is_interrupted():
             signal.raise_signal(signal.SIGINT)
 
     with suppress(KeyboardInterrupt), deferred_interrupt():
