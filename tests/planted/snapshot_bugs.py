@@ -43,7 +43,7 @@ WITH_SNAPSHOTS = {
     "if not is_current or": _COVERED,
     'if "entry" in record:': _RESTORE,
     "node.report()": _TAKE,
-    "for record in page": 'node.stored = node.stored or (page or {}).get("first", 1) - 1\n    for record in page',
+    "for record in page": 'node.stored = node.stored or page.get("first", 1) - 1\n        for record in page',
     '"from": node.stored + 1': '"from": node.stored + 1 if page else None',
 }
 """A correct node of another design than the full one: rare snapshots, no trailing entries, no pre-vote."""
