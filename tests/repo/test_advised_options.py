@@ -26,6 +26,7 @@ NO_ADVICE = {
     "debugger.py": {"--inspect-brk"},
     "options.py": {"--availability"},  # only after the user has given it
     "verdicts.py": {"--availability"},
+    "guest_run.py": {"--attach"},
     "methods.py": {"--by"},
     "coverage.py": {"--for"},  # of a step in a scenario
     "anomalies.py": {"--model"},  # a workload fits its model, and knows its total
