@@ -14,6 +14,9 @@ The data directory outlives the cluster; the run directory holds its sockets whi
 whole cluster at one moment, a verb is a fault or another action on nodes, and a knob is a live setting.
 """
 
+# `inspect.signature` evaluates the annotations of public functions, and some name what only type checkers import.
+from __future__ import annotations
+
 import contextlib
 import dataclasses
 import os

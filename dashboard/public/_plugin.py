@@ -10,6 +10,9 @@ A deck (`Deck`) is the object that the fixture gives to a test. A test that uses
 fault in each run. Its exploration chooses those faults, and sums up the runs in a verdict: pass, fail or unknown.
 """
 
+# pytest 8.3 evaluates the annotations of fixtures, and some name what only type checkers import.
+from __future__ import annotations
+
 import contextlib
 import inspect
 import os

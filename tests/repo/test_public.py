@@ -2,6 +2,7 @@
 
 import ast
 import builtins
+import inspect
 import os
 import re
 import subprocess
@@ -152,3 +153,23 @@ def test_mypy_finds_the_mistakes_in_a_users_program(tmp_path: Path):
 def test_annotations_resolve_although_their_modules_are_imported_late(owner, methods):
     for name in methods.split():
         assert "return" in get_type_hints(getattr(owner, name))
+
+
+def test_the_signature_of_every_public_callable_can_be_read():
+    """Older tools, such as pytest 8.3, evaluate the annotations. A name that only type checkers import then fails."""
+    exported = [getattr(raftdeck, name) for name in raftdeck.__all__]
+    classes = [each for each in exported if inspect.isclass(each)]
+    methods = [
+        method
+        for owner in classes
+        for name, method in inspect.getmembers(owner, inspect.isfunction)
+        if name == "__init__" or not name.startswith("_")
+    ]
+    plugin = [inspect.unwrap(each) for each in vars(import_module("raftdeck._plugin")).values()]
+    unreadable = []
+    for function in filter(inspect.isfunction, [*exported, *methods, *plugin]):
+        try:
+            inspect.signature(function)
+        except NameError:
+            unreadable.append(f"{function.__module__}.{function.__qualname__}")
+    assert not unreadable, " ".join(unreadable)

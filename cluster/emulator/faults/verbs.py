@@ -4,6 +4,9 @@
 imported late, because most connections to a cluster cause no fault.
 """
 
+# `inspect.signature` evaluates the annotations of public functions, and some name what only type checkers import.
+from __future__ import annotations
+
 from collections.abc import Callable, Collection
 from inspect import Parameter, Signature
 from typing import TYPE_CHECKING, override

@@ -6,6 +6,9 @@ and rendering only reads it. A user's program may change a finding in place; raf
 Its evidence is the dictionary `facts`, in the form that the JSON has. raftdeck reads it through typed attributes.
 """
 
+# `inspect.signature` evaluates the annotations of public functions, and some name what only type checkers import.
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace

@@ -2,6 +2,7 @@
 
 import inspect
 import os
+from annotationlib import Format
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -133,7 +134,8 @@ def with_exit_code(check: Check, code: int | None) -> BoundCheck:
         return check if code is None else f"export {EXIT_VARIABLE}={code}; {check}"
     function: Callable[..., object] = check
     try:
-        is_wanted = "exit_code" in inspect.signature(function).parameters
+        signature = inspect.signature(function, annotation_format=Format.STRING)
+        is_wanted = "exit_code" in signature.parameters
     except ValueError:  # a built-in function
         is_wanted = False
     return partial(function, exit_code=code) if is_wanted else function

@@ -4,6 +4,7 @@ import inspect
 import json
 import sys
 import traceback
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -103,7 +104,7 @@ class WorkloadFile:
     def _check_function(self, name: str, function: Any) -> None:
         line, head = self.line_of(function), f"def {name}({_FUNCTIONS[name]})"
         try:
-            inspect.signature(function).bind(None)
+            inspect.signature(function, annotation_format=Format.STRING).bind(None)
         except TypeError, ValueError:
             text = f"{name} must be a function with one parameter: {head}"
             raise self.mistake(line, text) from None

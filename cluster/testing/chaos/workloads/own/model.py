@@ -6,6 +6,7 @@ two objects are the same state if their attributes are equal. Every step is comp
 
 import copy
 import inspect
+from annotationlib import Format
 from collections import deque
 from collections.abc import Hashable, Mapping, MutableMapping, MutableSequence, MutableSet, Sequence
 from dataclasses import dataclass, field
@@ -72,7 +73,9 @@ def unchanging_types(model: type, requests: Sequence[Mapping[str, Any]]) -> set[
 def _takes(model: type, name: str, fields: tuple[str, ...]) -> bool:
     own = [None] if inspect.isfunction(inspect.getattr_static(model, name, None)) else []
     try:
-        inspect.signature(getattr(model, name)).bind(*own, **dict.fromkeys(fields))
+        inspect.signature(getattr(model, name), annotation_format=Format.STRING).bind(
+            *own, **dict.fromkeys(fields)
+        )
     except AttributeError, TypeError, ValueError:
         return False
     return True
