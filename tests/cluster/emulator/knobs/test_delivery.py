@@ -1,5 +1,6 @@
 """What `tune` says about a node that does not take a change."""
 
+from functools import partial
 from itertools import count, islice, repeat
 from unittest.mock import Mock
 
@@ -8,6 +9,7 @@ import pytest
 from cluster.common.exits import OperationFailedError, UnavailableError, UnfitEnvironmentError
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor import tuning
+from cluster.emulator.supervisor.operations import Operations
 from cluster.emulator.supervisor.protocol import Tune
 from cluster.emulator.supervisor.rolling import RollingRestarts
 
@@ -19,6 +21,7 @@ def _sleep_one_turn(monkeypatch):
 
 
 def tuning_of(operations, members, run_dir):
+    operations.adopt = partial(Operations.adopt, operations)
     dispatcher = Mock(operations=operations)
     return tuning.Tuning(dispatcher, members, run_dir, Mock(), RollingRestarts(dispatcher, members))
 
