@@ -65,7 +65,7 @@ class UnsyncedFile(_OsFile):
 class UnsyncedFilesystem(OsFilesystem):
     """The real one, without a sync: the control."""
 
-    def _opened(self, path: str, flags: int) -> _OsFile:
+    def _open_for_writing(self, path: str, flags: int) -> _OsFile:
         return UnsyncedFile(os.open(path, flags, 0o600), self.calls)
 
     def sync_dir(self, path: str) -> None: ...
