@@ -42,7 +42,7 @@ def test_later_words_win_over_earlier_ones() -> None:
         ("fast", "unknown log policy 'fast'; use one of natural, naive, "),
         ("speed=9", "no field 'speed'; it has segment_bytes, "),
         ("gather_us=soon", "gather_us: 'soon' is not a valid time"),
-        ("io=mmap", r"io: 'mmap' is not one of \('cached', 'direct'\)"),
+        ("io=mmap", r"io: 'mmap' is not one of cached, direct"),
         ("gather_bytes=10", "needs gather_us"),
         ("naive,gather_us=5", "does not group writes"),
         ("driver=inline,gather_us=5", "gather_us must be 0"),

@@ -4,6 +4,9 @@ with Warehouse(cluster) as warehouse:
     print(warehouse.sql("SELECT key, count(*) FROM orders GROUP BY key"))
 """
 
+# `inspect.signature` evaluates the annotations of public functions, and some name what only type checkers import.
+from __future__ import annotations
+
 import contextlib
 import os
 import sys

@@ -65,11 +65,12 @@ class Rig:
         self.sockets = [self.router]
         self.client = self.connect()
 
-    def connect(self, name: bytes = b"") -> zmq.Socket:
+    def connect(self, name: bytes = b"", *, queued_max: int = 1_000) -> zmq.Socket:
         socket: zmq.Socket = self.context.socket(zmq.DEALER)
         self.sockets.append(socket)
         socket.linger = 0
         socket.rcvtimeo = int(DEADLINE_S * 1000)
+        socket.rcvhwm = queued_max
         if name:
             socket.setsockopt(zmq.IDENTITY, name)
         socket.connect(self.endpoint)
@@ -250,7 +251,7 @@ def test_a_reply_to_a_client_that_is_gone_is_dropped_and_counted(rig):
 
 
 def test_a_client_that_reads_nothing_loses_replies_and_costs_no_time_and_bounded_memory(rig):
-    lazy = rig.connect(b"lazy")
+    lazy = rig.connect(b"lazy", queued_max=1)  # otherwise ZeroMQ's thread reads for it
     lazy.send_multipart([bytes(p) for p in encode_read_request(read_of([1, b"k"], local=True))])
     rig.serve()
     began = time.monotonic()

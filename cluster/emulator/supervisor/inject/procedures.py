@@ -307,6 +307,22 @@ def _flip(faults: Faults, fault: Running) -> Operation[None]:
     fault.struck(len(descriptions))
 
 
+def _note_end(fault: Running, process: NodeProcess) -> bool:
+    """Record the end of a process if this disk fault has caused it. Tell whether its power must still be cut."""
+    # A process that the fault has ended cannot report the strike, but its output names the fault.
+    lines = process.log.last_lines(LAST_LINES)
+    if not any(line.endswith(f"(fault {fault.number})") for line in lines):
+        return False
+    fault.struck(not any(fault.strikes.values()))  # only if none is counted yet
+    how = f" with {process.exited}" if process.exited else ""
+    fault.notes.append(f"{fault.names(process.node)} ended{how}")
+    if fault.given.get("effect") != "powercut":
+        return False
+    if process.alive:
+        fault.notes.append("it was started again before its power could be cut")
+    return not process.alive
+
+
 def _disk(faults: Faults, fault: Running) -> Operation[None]:
     """Run a lasting disk fault: set it on the nodes, wait until it is over, and remove it.
 
@@ -322,21 +338,13 @@ def _disk(faults: Faults, fault: Running) -> Operation[None]:
 
     def is_gone() -> bool:
         """Record and drop the processes that have ended, and tell whether the fault has nothing left to wait for."""
-        # A process that this fault has ended cannot report the strike, but its output names the fault.
         # The end of another fault may already have restarted the node.
         for process in [
             process for process in living if not process.is_alive_as(incarnations[process.node])
         ]:
             living.remove(process)
-            lines = process.log.last_lines(LAST_LINES)
-            if any(line.endswith(f"(fault {fault.number})") for line in lines):
-                fault.struck(not any(fault.strikes.values()))  # only if none is counted yet
-                how = f" with {process.exited}" if process.exited else ""
-                fault.notes.append(f"{fault.names(process.node)} ended{how}")
-                if fault.given.get("effect") == "powercut" and process.alive:
-                    fault.notes.append("it was started again before its power could be cut")
-                elif fault.given.get("effect") == "powercut":
-                    awaiting_cut.append(process.node)
+            if _note_end(fault, process):
+                awaiting_cut.append(process.node)
         awaits_restart = (
             "for_ms" in fault.given and incarnations.items() & faults.incarnations(fault).items()
         )
