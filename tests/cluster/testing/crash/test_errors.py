@@ -218,7 +218,6 @@ def test_the_kept_state_is_the_one_before_the_check():
     assert os.listdir(problem.facts["directory"]) == ["f"]
 
 
-@pytest.mark.long(10)
 def test_a_check_may_be_annotated_with_a_name_that_only_type_checkers_know():
     def check(directory: OnlyForTypeCheckers, exit_code):  # noqa: F821
         return exit_code
@@ -226,6 +225,7 @@ def test_a_check_may_be_annotated_with_a_name_that_only_type_checkers_know():
     assert with_exit_code(check, 3)(None) == 3
 
 
+@pytest.mark.long(10)
 def test_a_function_gets_the_exit_code_if_it_asks_for_it():
     codes = set()
 
