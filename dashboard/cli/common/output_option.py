@@ -25,9 +25,9 @@ def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any
         if path is None:
             return
         others = [value for key, value in context.params.items() if key != option.name]
-        # A command that updates its output file also reads it, so that file may be an input.
         if context.parent is not None:
             others += context.find_root().params.values()  # such as the settings file
+        # A command that updates its output file also reads it, so that file may be an input.
         inputs = () if kind.if_exists == "update" else _files_named_in(others)
         try:
             check_output(path, kind, inputs)
