@@ -209,10 +209,21 @@ def _is_async(method: object) -> bool:
     return inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method)
 
 
+def _parameters(function: Any) -> list[inspect.Parameter]:
+    """Return the parameters without evaluating their annotations, which may name what only type checkers import."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        signature = inspect.signature(function, annotation_format=Format.STRING)
+    else:
+        signature = inspect.signature(function)
+    return list(signature.parameters.values())
+
+
 def _shape(cls: type, name: str) -> list[Any]:
     """Return the names of a method's parameters, and the least and the greatest number of arguments."""
     try:
-        parameters = list(inspect.signature(getattr(cls, name)).parameters.values())
+        parameters = _parameters(getattr(cls, name))
     except ValueError:  # it is written in C
         return [[], 0, sys.maxsize]
     has_self = inspect.isfunction(inspect.getattr_static(cls, name))
@@ -238,7 +249,8 @@ def _definite_errors(cls: type) -> tuple[type[BaseException], ...]:
 
 def _constructor_arguments(cls: type, init: dict[str, Any]) -> dict[str, Any]:
     """Return what a constructor asks for by name. Its first parameter may have any name for the address."""
-    options, parameters = init["options"], inspect.signature(cls).parameters.values()
+    options = init["options"]
+    parameters = _parameters(cls)
     named = [x for x in parameters if x.kind not in (x.VAR_POSITIONAL, x.VAR_KEYWORD)]
     known = [x.name for x in named if x.name not in PLACES]
     for name in set(options).intersection(PLACES):
